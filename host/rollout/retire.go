@@ -11,6 +11,10 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
+// catchUpTime is how much of a standby time is left, at least, after no host was running. In
+// that time callers report again, and the leases of dead endpoints expire.
+const catchUpTime = 20 * time.Second
+
 // standbyClockKey holds the time of the last tick with a running standby timer. It is a
 // record of its own so that the history is not rewritten every second.
 func standbyClockKey(service string) string { return "svc/" + service + "/standby" }
@@ -31,6 +35,9 @@ func (c *Controller) retireDue(tx store.Tx, l *lineup, durability store.Durabili
 		var elapsed time.Duration
 		if v.RetireMs != 0 {
 			elapsed = millis(uint64(max(0, v.StandbyMs-(v.RetireMs-counted))))
+		}
+		if millis(uint64(now-counted)) > maxOutage {
+			elapsed = min(elapsed, max(0, millis(uint64(v.StandbyMs))-catchUpTime))
 		}
 		d, err := c.decide(tx, l, v.Variant, elapsed)
 		if err != nil {

@@ -145,6 +145,18 @@ func (c *Controller) setTrial(tx store.Tx, l *lineup, t *statev1.StandbyTrial, s
 		Detail: map[string]string{"variant": standby.Variant, "percent": percent(share), "reason": reason}})
 }
 
+// endOrphanedTrial ends the trial of a variant that is no longer a standby.
+func (c *Controller) endOrphanedTrial(tx store.Tx, service string, h history) error {
+	weights, _, err := c.o.Service.Weights(tx, service)
+	for _, w := range weights.GetWeights() {
+		if i := h.index(w.Variant); w.TrialBasisPoints > 0 && (i < 0 || h.Variants[i].Stage != retiring) {
+			w.TrialBasisPoints = 0
+			return c.o.Service.PutWeights(tx, service, weights.Weights, weights.RolloutId)
+		}
+	}
+	return err
+}
+
 // rollBackAfterTrial does nothing if the standby could not take all traffic.
 func (c *Controller) rollBackAfterTrial(tx store.Tx, l *lineup, t *statev1.StandbyTrial, durability store.Durability) (*statev1.Rollout, error) {
 	s, err := c.scene(tx, l.service)

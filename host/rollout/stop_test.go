@@ -77,6 +77,7 @@ func TestStopsRequireAWorkingSuccessor(t *testing.T) {
 		"the usual failures": first + "up v2; wait 3; fails v1 30 5; PROMOTE_ALL; fails v2 30 65; v1 is RETIRED PROMOTED stop",
 		"one burst":          second + "calls v2; fails v2 100 1; wait 2; alarm none; calls v2; wait 60; v1 is RETIRED PROMOTED stop",
 		"a failing canary":   second + "up v3; wait 3; PAUSE; fails v3 100 1; wait 65; alarm none; v1 is RETIRED PROMOTED stop",
+		"late reports":       second + "wait 59; outage 600; wait 5; fails v2 100 30; v1 is STANDBY PROMOTED: v2 is failing",
 		"forced out":         second + "fails v2 100 5; force v2 v1; fails v2 100 65; v1 is RETIRED PROMOTED stop",
 		"a reboot":           second + "wait 65; down v1; down v2; up v1; v1 is RETIRED PROMOTED: v2 has no eligible; spare none; up v2; v1 is RETIRED PROMOTED stop",
 		"stable dies later":  second + "ROLLBACK; calls v1; down v1; v2 is QUARANTINED ROLLED_BACK: v1 has no eligible; up v1; v2 is QUARANTINED ROLLED_BACK stop",

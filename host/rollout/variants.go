@@ -51,7 +51,12 @@ func (c *Controller) editVariants(tx store.Tx, service string, edit func(history
 	if err != nil {
 		return err
 	}
-	edit(history{h})
+	watched := slices.ContainsFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.FailingSuccessor != "" })
+	if edit(history{h}); watched {
+		if err := c.endOrphanedTrial(tx, service, history{h}); err != nil {
+			return err
+		}
+	}
 	return c.variants.PutVariantHistory(tx, service, h)
 }
 

@@ -157,6 +157,10 @@ func TestCauses(t *testing.T) {
 func TestCallerThatMissedARelease(t *testing.T) {
 	twoHosts(t, func(t *testing.T, a, b *Tracker) {
 		a.Observe(calls(1, 0))
+		time.Sleep(time.Minute)
+		if causes := explain(t, b, released{}, "").Causes; !strings.Contains(fmt.Sprint(causes), "no caller has confirmed") {
+			t.Errorf("got the causes %q", causes)
+		}
 		a.Observe(Report{Service: "web", ID: "idle", Applied: []*donav1.AppliedConfig{{Version: 2}}})
 		time.Sleep(time.Minute)
 		if all := explain(t, b, released{}, "").Callers; len(all) != 2 || all[0].Outdated || !all[1].Outdated || all[1].HostId != "a" {

@@ -192,4 +192,7 @@ func (d diagnosis) explainCallers(weightsVersion uint64) {
 				cmp.Or(c.Service, "an unnamed caller"), strings.Join(reporters, ", "), d.service)
 		}
 	}
+	if len(d.Callers) > 0 && !slices.ContainsFunc(d.Callers, func(c *donav1.CallerStatus) bool { return !c.Outdated }) {
+		d.addCause("no caller has confirmed the current weights; check that they are running and can reach a host")
+	}
 }

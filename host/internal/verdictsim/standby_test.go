@@ -111,3 +111,23 @@ func TestCallersAvoidACanaryThatNoHostWatches(t *testing.T) {
 		s.expect(5*time.Minute, rolledBack, "")
 	})
 }
+
+// A deployment may start another build under the standby's name.
+func TestTrialEndsWhenItsStandbyIsReused(t *testing.T) {
+	scenario{settings: withStandby, notSticky: true}.run(t, func(t *testing.T, s *simulation) {
+		s.expect(time.Hour, promoted, "")
+		var tried atomic.Int32
+		s.release.respond = func(x *exchange) {
+			if x.failIf(true); !x.canary {
+				tried.Add(1)
+			}
+		}
+		s.replayWhile(time.Minute, func() bool { return true })
+		must(t, s.store.Update(t.Context(), store.Hard, func(tx store.Tx) error { return s.rollouts.Expect(tx, web, stable) }))
+		time.Sleep(time.Second)
+		before := tried.Swap(0)
+		if s.replayWhile(time.Minute, func() bool { return true }); before == 0 || tried.Load() > 0 {
+			t.Errorf("the standby got %d requests, and then %d", before, tried.Load())
+		}
+	})
+}
