@@ -21,6 +21,9 @@ import (
 const (
 	startTimeout = 30 * time.Second // for the plugins and the transaction of an automatic start
 	startRetry   = 5 * time.Second
+	// failoverWait is how long a new variant waits for stable to return, before the standby
+	// that serves in its place becomes the stable variant.
+	failoverWait = 10 * time.Second
 	// reconnectTime is how long after a restore a variant that seems new may only be reconnecting.
 	reconnectTime = time.Minute
 )
@@ -143,8 +146,10 @@ func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.Varian
 		return block("a service's first variant serves as soon as it has a healthy endpoint")
 	case !l.rollingOut() && len(l.serving) > 1:
 		return block("traffic is split between %s; give one of them 100%% with dona rollout weights", strings.Join(l.serving, ", "))
+	case l.failedOverTo() != "" && tx.Now().Sub(fromMS(v.SeenMs)) < failoverWait:
+		return block("%s has no eligible endpoint", l.serving[0])
 	case !l.rollingOut():
-		req.StableVariant = l.serving[0]
+		req.StableVariant = cmp.Or(l.failedOverTo(), l.serving[0])
 	case !deferred && !r.GetSpec().GetAuto():
 		return block("an operator started the rollout of %s, which is in progress", canary)
 	case phaseOf(r.GetState()) == Paused && !r.GetAwaitingApproval():
@@ -206,6 +211,9 @@ func (c *Controller) startAutomatic(ctx context.Context, req *donav1.StartRollou
 		if err != nil || !proto.Equal(next, req) {
 			return err
 		}
+		if err := c.settleFailover(tx, req); err != nil {
+			return err
+		}
 		p.crashesSinceMS = seenMS
 		_, err = p.Start(tx, "host:"+c.o.HostID)
 		return err
@@ -213,5 +221,28 @@ func (c *Controller) startAutomatic(ctx context.Context, req *donav1.StartRollou
 	if err == nil && p.begun != nil {
 		p.Committed()
 	}
+	return err
+}
+
+// failedOverTo returns the standby that serves because the promoted variant cannot, or "".
+func (l *lineup) failedOverTo() string {
+	w := l.weights.GetWeights()
+	if !l.promotionStands() || l.weights.Proportional || len(w) < 2 || !w[1].Standby || l.eligible[w[0].Variant] > 0 || l.eligible[w[1].Variant] == 0 {
+		return ""
+	}
+	return w[1].Variant
+}
+
+// settleFailover gives the weight to such a standby. Otherwise the next canary would be the only
+// variant with weight that can serve, and would get all traffic without a comparison.
+func (c *Controller) settleFailover(tx store.Tx, next *donav1.StartRolloutRequest) error {
+	l, err := c.loadLineup(tx, next.Service)
+	if err != nil || l.failedOverTo() == "" {
+		return err
+	}
+	_, err = c.Switch(tx, "host:"+c.o.HostID, &donav1.StartRolloutRequest{
+		Service: next.Service, CanaryVariant: l.failedOverTo(), StableVariant: l.serving[0],
+		StandbySeconds: cmp.Or(next.StandbySeconds, new(uint32(DefaultStandbySeconds))), MinCapacityPercent: next.MinCapacityPercent,
+	}, fmt.Sprintf("%s has no eligible endpoint, so %s is compared with the standby that serves", l.serving[0], next.CanaryVariant))
 	return err
 }

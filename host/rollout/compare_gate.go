@@ -72,7 +72,7 @@ func (s State) requestsLacking(a comparison.Assessment, e Evidence) uint64 {
 		return 0
 	case s.controlSplit:
 		served = min(served, inStep)
-	case s.starvesStable(), e.fleet.stableDown:
+	case s.starvesStable(), e.fleet.stableDown, e.Traffic.stableHangs():
 		served = max(served, inStep)
 	}
 	return s.Plan.Gate.Needs(Counts{Requests: served + e.Traffic.canaryOpen.streams()})
@@ -101,6 +101,8 @@ func (s State) adjustComparison(c Check, e Evidence) Check {
 	c.noData = false
 	recent := failures(e.Traffic.Last60.Canary)
 	switch {
+	case e.fleet.standIn != "" && recent.value() > 0.5 && e.Traffic.canaryRecent.failing() && e.Traffic.canaryRecent.exceeds(0.5):
+		return c.with(Breach, "%s recent requests failed on %s, while %s served as a last resort", recent, s.Plan.Canary, e.fleet.standIn)
 	case e.fleet.stableDown && recent.value() > s.Plan.errorLimit():
 		return c.with(Missing, "%s recent requests failed on %s, and %s has no eligible endpoint to compare with", recent, s.Plan.Canary, s.Plan.Stable)
 	case a.NoControl && e.fleet.stableDown:
@@ -165,12 +167,18 @@ func (p Plan) evidenceWait() time.Duration {
 
 // wantsMoreEvidence reports whether the evidence step waits for more than the minimum.
 func (s State) wantsMoreEvidence(e Evidence) bool {
-	return s.Plan.defaultPace() && !s.controlSplit && !e.fleet.stableDown && !s.Plan.spec.GetNoTraffic()
+	return s.Plan.defaultPace() && !s.controlSplit && !e.fleet.stableDown && !e.Traffic.stableHangs() && !s.Plan.spec.GetNoTraffic()
 }
 
 // evidenceGathered is the fraction of the wanted evidence that the rollout has.
 func evidenceGathered(a comparison.Assessment) float64 {
 	return min(float64(a.Compared)/wantedRequests, float64(a.ComparedClients)/wantedClients)
+}
+
+// stableHangs reports whether callers gave up on almost all of stable's calls in this step, which
+// leaves no responses to compare with.
+func (t Traffic) stableHangs() bool {
+	return total(t.Step.Stable.GetAbandoned()) >= max(minBaseline, 9*t.Step.Stable.GetRequests())
 }
 
 // sharedOutage reports whether most of the latest calls failed on stable, and the canary did

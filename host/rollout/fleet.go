@@ -37,6 +37,7 @@ type fleet struct {
 
 	stableEndpoints int    // eligible, or in use as a last resort
 	canaryInUse     bool   // it serves as a last resort
+	standIn         string // a variant that serves well as a last resort while stable is down
 	starting        int    // canary endpoints whose health check has not passed yet
 	startupCause    string // why the check of one of them fails
 	neverHealthy    bool   // one has been starting for the whole progress deadline
@@ -71,6 +72,11 @@ func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollo
 		return f, err
 	}
 	f.stableEndpoints, f.canaryInUse = f.stableEndpoints+stableInUse, canaryInUse > 0
+	if f.stableDown {
+		if f.standIn, err = c.standIn(tx, service, p.Canary); err != nil {
+			return f, err
+		}
+	}
 	stableRegions, err := c.fleet.EligibleRegions(tx, service, p.Stable)
 	if err != nil {
 		return f, err

@@ -67,7 +67,7 @@ func (l *lineup) promotionStands() bool {
 func (l *lineup) rollbackSource(to string) (string, error) {
 	v, spec := l.record(to), l.rollout.GetSpec()
 	switch {
-	case v.GetOutcome() != promoted && v.GetStage() != retired:
+	case v.GetOutcome() != promoted && v.GetStage() != retiring && v.GetStage() != retired:
 		return "", precondition("variant", "is %s, which is not a standby or retired variant of service %s", limits.Quote(to), l.service)
 	case l.rollingOut() && l.rollout.GetDeferred() != 0:
 		return spec.GetCanaryVariant(), nil

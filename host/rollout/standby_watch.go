@@ -73,7 +73,7 @@ func (c *Controller) watchStandbys(ctx context.Context, service string) (alarm s
 			return err
 		}
 		for _, v := range l.Variants {
-			if v.Stage == retiring && v.Outcome == promoted {
+			if v.Stage == retiring && (v.Outcome == promoted || v.StandbyMs > 0) {
 				if v.FailingSuccessor, err = c.failingSuccessor(tx, l, v); err != nil {
 					return err
 				}
@@ -111,14 +111,16 @@ func (c *Controller) failingSuccessor(tx store.ReadTx, l *lineup, standby *state
 }
 
 // alarm describes a failing successor, or a release that waits because of a restore.
-func (l *lineup) alarm() string {
+func (l *lineup) alarm() (text string) {
 	for _, v := range slices.Backward(l.Variants) {
 		switch {
+		case v.Stage == retiring && v.FailingSuccessor != "" && l.eligible[v.Variant] == 0:
+			text = v.FailingSuccessor + " is failing requests, and no standby is running"
 		case v.Stage == retiring && v.FailingSuccessor != "":
 			return fmt.Sprintf("%s is failing requests, so %s stays on standby; to return to it, run dona rollout rollback %s --to %[2]s", v.FailingSuccessor, v.Variant, l.service)
 		case v.Blocker == lifecycle.AwaitsConfirmation, v.Stage == waiting && v.Blocker != "" && v.Blocker == l.restoreBlocker(v):
 			return v.Blocker
 		}
 	}
-	return ""
+	return text
 }

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -105,4 +106,20 @@ func (c *Controller) unlisted(tx store.ReadTx, service, variant string) (silent,
 	instances, err := c.fleet.Instances(tx, service, variant)
 	unhealthy := slices.DeleteFunc(instances, func(e *statev1.EndpointState) bool { return !e.Failed && !e.Out })
 	return silent, silent + len(unhealthy), err
+}
+
+// standIn returns a variant other than the canary that has served well as a last resort
+// throughout the last minute, or "".
+func (c *Controller) standIn(tx store.ReadTx, service, canary string) (string, error) {
+	state, err := lastresort.Load(tx, service)
+	for _, variant := range slices.Sorted(maps.Keys(state.ServedMs)) {
+		if variant == canary || !lastresort.InUse(state, variant, tx.Now()) {
+			continue
+		}
+		calls, err := c.lastCalls(tx, service, variant)
+		if err != nil || calls.serving(minBaseline) && !calls.exceeds(minFailureLimit) {
+			return variant, err
+		}
+	}
+	return "", err
 }

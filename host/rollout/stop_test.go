@@ -78,6 +78,11 @@ func TestStopsRequireAWorkingSuccessor(t *testing.T) {
 		"one burst":          second + "calls v2; fails v2 100 1; wait 2; alarm none; calls v2; wait 60; v1 is RETIRED PROMOTED stop",
 		"a failing canary":   second + "up v3; wait 3; PAUSE; fails v3 100 1; wait 65; alarm none; v1 is RETIRED PROMOTED stop",
 		"late reports":       second + "wait 59; outage 600; wait 5; fails v2 100 30; v1 is STANDBY PROMOTED: v2 is failing",
+		"a fix during a failover": second + `down v2; up v3; wait 3; v3 is HELD: v2 has no eligible; wait 12; split v3=2500 v1=7500;
+			PROMOTE_ALL; wait 65; v1 is RETIRED PROMOTED stop; v2 is RETIRED PROMOTED stop`,
+		"a brief failover": second + "down v2; up v3; wait 3; up v2; wait 3; split v3=2500 v2=7500",
+		"weights for an untested variant": second + `release v3; down v2; ROLLBACK; weights v1; wait 3; fails v1 100 90;
+			v3 is HELD SUPERSEDED: v1 is failing; alarm --to v3; ROLLBACK_TO v3; v3 is SERVING PROMOTED`,
 		"forced out":         second + "fails v2 100 5; force v2 v1; fails v2 100 65; v1 is RETIRED PROMOTED stop",
 		"a reboot":           second + "wait 65; down v1; down v2; up v1; v1 is RETIRED PROMOTED: v2 has no eligible; spare none; up v2; v1 is RETIRED PROMOTED stop",
 		"stable dies later":  second + "ROLLBACK; calls v1; down v1; v2 is QUARANTINED ROLLED_BACK: v1 has no eligible; up v1; v2 is QUARANTINED ROLLED_BACK stop",
@@ -97,7 +102,7 @@ func TestRestoredStateStopsAndStartsNothing(t *testing.T) {
 		"a standby":         second + "restore; wait 90; v1 is STANDBY PROMOTED: store release; alarm store release; confirm; wait 65; v1 is RETIRED PROMOTED stop",
 		"one later version": first + "down v1; restore; up v2; wait 90; v2 is HELD: store release; confirm; wait 3; v2 is ROLLING_OUT",
 		"two later versions": first + `down v1; restore; up v3 v2; wait 3; confirm; wait 90; v3 is HELD: order of v3, v2 is unknown; alarm unknown;
-			weights v3; wait 3; v3 is SERVING PROMOTED; v2 is RETIRED SUPERSEDED stop; audited rollout.start 0`,
+			weights v3; wait 3; v3 is SERVING PROMOTED; v2 is HELD SUPERSEDED; wait 20; v2 is RETIRED SUPERSEDED stop; audited rollout.start 0`,
 		"the next release": first + "restore; wait 90; alarm none; release v2; wait 65; v1 is RETIRED PROMOTED stop",
 	})
 }

@@ -95,6 +95,9 @@ func (h history) choose(variant string) *statev1.VariantRecord {
 	for i, v := range h.Variants {
 		if v.Stage == waiting && (v.Unordered || i < h.index(variant)) {
 			v.Stage, v.Outcome, v.Reason, v.Blocker = retiring, outcomeOfPhase[Superseded], "superseded by "+variant, ""
+			if v.Unordered { // it may be the one that has been serving
+				v.StandbyMs = catchUpTime.Milliseconds()
+			}
 		}
 	}
 	return chosen
@@ -145,6 +148,9 @@ func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout, before *scene
 			stable.Stage, stable.Reason = retiring, "replaced by "+canary.Variant
 			stable.StandbyMs = seconds(*cmp.Or(spec.StandbySeconds, new(uint32(DefaultStandbySeconds)))).Milliseconds()
 			stable.MinCapacityPercent, stable.FailureLimit = minCapacity, failureLimit(before, r.GetAccepted())
+			if phase == Superseded { // the canary has been serving in stable's place
+				canary.StandbyMs, canary.FailureLimit = stable.StandbyMs, stable.FailureLimit
+			}
 		}
 	})
 }

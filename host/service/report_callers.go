@@ -61,14 +61,17 @@ func (r *Reports) unattended(service string) bool {
 	return ok && rollouts.Unattended(service)
 }
 
-// seen describes a report for package callers. calls are those of known variants.
-func (s *reportedService) seen(r *report, items *serviceItems, calls []*donav1.CallOutcome) callers.Report {
-	caller := r.by.Service
+// seen describes a report for package callers. kept has the calls of known variants.
+func (s *reportedService) seen(r *report, items *serviceItems, kept stats) callers.Report {
+	caller, calls := r.by.Service, kept.calls
+	if len(calls) == 0 {
+		calls = kept.abandoned
+	}
 	if len(calls) > 0 {
 		caller = calls[0].CallerService
 	}
 	return callers.Report{
 		Service: items.service, ID: r.by.Name(r.id), Caller: caller, Ignored: (caller != "" || len(calls) > 0) && !s.hears(caller),
-		Calls: calls, Applied: items.applied, Unroutable: items.problems.GetUnroutable(),
+		Calls: kept.calls, Abandoned: kept.abandoned, Applied: items.applied, Unroutable: items.problems.GetUnroutable(),
 	}
 }

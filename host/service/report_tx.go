@@ -163,7 +163,7 @@ func ignoreDamage(err error) error {
 func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
 	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures, uses: items.uses, zone: items.zone}
 	r.result.dropped += uint32(items.size() - kept.size())
-	seen := s.seen(r, items, kept.calls)
+	seen := s.seen(r, items, kept)
 	r.result.seen = append(r.result.seen, seen)
 	if closed := items.problems.GetClosedEndpoints(); len(closed) > 0 && !seen.Ignored {
 		if err := t.plane.dropClosed(t.tx, items.service, closed); ignoreDamage(err) != nil {

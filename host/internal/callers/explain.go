@@ -15,6 +15,8 @@ import (
 // outdatedAfter is the silence after which a caller should have confirmed new weights.
 const outdatedAfter = quietInterval + 15*time.Second
 
+const errorCurrentFor = 20 * time.Second
+
 // Plane is the part of the service plane that explains an outage.
 type Plane interface {
 	Weights(tx store.ReadTx, service string) (*statev1.Weights, uint64, error)
@@ -69,9 +71,9 @@ func (d diagnosis) addCause(format string, args ...any) {
 }
 
 func (d diagnosis) summarize() {
-	var requests, failed uint64
+	var requests, failed, abandoned uint64
 	for _, v := range d.status.Stats {
-		requests, failed = requests+v.Requests, failed+v.Errors
+		requests, failed, abandoned = requests+v.Requests+v.Abandoned, failed+v.Errors, abandoned+v.Abandoned
 	}
 	switch o := d.Outage; {
 	case o != nil:
@@ -79,8 +81,16 @@ func (d diagnosis) summarize() {
 	case requests == 0:
 		d.Summary = "no request was reported in the last minute"
 	default:
-		d.Failing, d.Summary = failsOften(failed, requests), fmt.Sprintf("%d of %d requests failed in the last minute", failed, requests)
+		d.Failing = failsOften(failed+abandoned, requests) && slices.ContainsFunc(d.Errors, d.current)
+		if d.Summary = fmt.Sprintf("%d of %d requests failed in the last minute", failed, requests); abandoned > 0 {
+			d.Summary += fmt.Sprintf(", and callers gave up on %d", abandoned)
+		}
 	}
+}
+
+// current reports whether an error belongs to trouble that has not ended.
+func (d diagnosis) current(e *donav1.EndpointError) bool {
+	return d.Outage != nil || age(e.Unix) < errorCurrentFor
 }
 
 func failsOften(failed, requests uint64) bool { return failed >= minFailures && 10*failed > requests }
@@ -143,12 +153,13 @@ func (d diagnosis) whyUnavailable(variant string, instances []*statev1.EndpointS
 }
 
 func (d diagnosis) explainFailures(variant string) {
-	at := slices.IndexFunc(d.status.Stats, func(v *donav1.VariantStats) bool { return v.Variant == variant })
-	if d.Outage.GetFailed() == 0 && (at < 0 || !failsOften(d.status.Stats[at].Errors, d.status.Stats[at].Requests)) {
+	if d.Outage.GetFailed() == 0 && !slices.ContainsFunc(d.status.Stats, func(v *donav1.VariantStats) bool {
+		return v.Variant == variant && failsOften(v.Errors+v.Abandoned, v.Requests+v.Abandoned)
+	}) {
 		return
 	}
 	for _, e := range slices.Backward(d.Errors) {
-		if e.Variant != variant {
+		if e.Variant != variant || !d.current(e) {
 			continue
 		}
 		if e.Code == "unreachable" {
@@ -162,7 +173,7 @@ func (d diagnosis) explainFailures(variant string) {
 
 // alternative returns advice on moving a variant's traffic to another that is running, or "".
 func (d diagnosis) alternative(variant string) string {
-	if w := d.status.Config.Weights; len(w) > 1 && w[0].Variant == variant && w[0].UnderAnalysis && d.eligible(w[1].Variant) {
+	if w := d.status.Config.Weights; len(w) > 1 && w[0].Variant == variant && w[0].UnderAnalysis {
 		return "; to end its rollout now, run dona rollout rollback " + d.service
 	}
 	for _, v := range slices.Backward(d.history.Variants) {

@@ -23,6 +23,8 @@ const (
 	flushInterval = 2 * time.Second
 	quietInterval = 30 * time.Second // between writes for a service without news
 	servicesPerTx = 16
+	// hungAfter is the wait after which a call that its caller gave up on counts as failed.
+	hungAfter = time.Second
 )
 
 // Report is what one batch says about one service.
@@ -31,6 +33,7 @@ type Report struct {
 	ID, Caller string // the reporter's ID and its own service; either may be empty
 	Ignored    bool   // the policy's reporters do not include it
 	Calls      []*donav1.CallOutcome
+	Abandoned  []*donav1.CallOutcome
 	Applied    []*donav1.AppliedConfig
 	Unroutable uint32
 }
@@ -79,6 +82,12 @@ func (t *Tracker) Observe(r Report) {
 		if counts.Requests += uint64(max(call.Count, 1)); !call.Success && !r.Ignored {
 			counts.Failed += uint64(max(call.Count, 1))
 			addError(&n.CallerLog, &donav1.EndpointError{EndpointId: call.EndpointId, Variant: call.Variant, Code: call.Code, Unix: now})
+		}
+	}
+	for _, call := range r.Abandoned {
+		if count := uint64(max(call.Count, 1)); call.LatencyUs >= uint64(hungAfter.Microseconds()) && !r.Ignored {
+			counts.Requests, counts.Failed = counts.Requests+count, counts.Failed+count
+			addError(&n.CallerLog, &donav1.EndpointError{EndpointId: call.EndpointId, Variant: call.Variant, Code: "no response", Unix: now})
 		}
 	}
 	if r.ID != "" {

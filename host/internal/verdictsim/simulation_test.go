@@ -39,6 +39,7 @@ type scenario struct {
 	release   release
 	gate      string // empty = compare
 	seed      uint64
+	patience  time.Duration // after which a client gives up; 0 = never
 
 	settings func(*donav1.StartRolloutRequest) // optional
 	reports  func(*donav1.CallOutcome)         // optional
@@ -137,6 +138,12 @@ func (s *simulation) prepare(r request) (*http.Request, *exchange) {
 }
 
 func (s *simulation) send(proxy *dona.Ingress, req *http.Request, client int) {
+	if s.patience > 0 {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		defer time.AfterFunc(s.patience, cancel).Stop()
+		req = req.WithContext(ctx)
+	}
 	var result dona.IngressResult
 	response := &httptest.ResponseRecorder{}
 	proxy.Forward(response, req, &result)
@@ -165,7 +172,11 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 	if s.release.respond != nil {
 		s.release.respond(&x)
 	}
-	time.Sleep(x.latency)
+	select {
+	case <-time.After(x.latency):
+	case <-req.Context().Done():
+		return nil, req.Context().Err()
+	}
 	resp := &http.Response{StatusCode: x.status, Header: http.Header{}, Body: http.NoBody, Request: req}
 	if x.status/100 == 3 && x.status != http.StatusNotModified {
 		resp.Header.Set("Location", (&url.URL{Path: x.location}).String())

@@ -3,6 +3,7 @@ package verdictsim
 import (
 	"cmp"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -130,4 +131,27 @@ func TestTrialEndsWhenItsStandbyIsReused(t *testing.T) {
 			t.Errorf("the standby got %d requests, and then %d", before, tried.Load())
 		}
 	})
+}
+
+func TestFailingCanaryBesideAnUnhealthyStableThatServes(t *testing.T) {
+	for name, shared := range map[string]bool{"only the canary fails": false, "both fail": true} {
+		t.Run(name, func(t *testing.T) {
+			scenario{notSticky: true}.run(t, func(t *testing.T, s *simulation) {
+				s.setHealthy(stable, false)
+				s.replay(35 * time.Second)
+				s.release.respond = func(x *exchange) { x.failIf(x.canary || shared) }
+				if status := s.replay(3 * time.Minute); strings.Contains(status.Alarm, "deferred") == shared {
+					t.Errorf("got %s: %s", status.State, status.Reason)
+				}
+			})
+		})
+	}
+}
+
+func TestFixForAStableThatHangs(t *testing.T) {
+	scenario{notSticky: true, patience: 5 * time.Second, release: release{respond: func(x *exchange) {
+		if !x.canary {
+			x.latency = time.Hour
+		}
+	}}}.run(t, func(t *testing.T, s *simulation) { s.expect(4*time.Minute, promoted, "") })
 }

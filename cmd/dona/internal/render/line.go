@@ -106,7 +106,7 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 	if len(waiting) > 1 {
 		waiting[0] += " and " + count(len(waiting)-1, "more check")
 	}
-	if len(waiting) > 0 {
+	if len(waiting) > 0 && !strings.HasPrefix(st.GetReason(), "deferred") { // a deferred rollback does not wait for checks
 		out = append(out, "waiting for "+waiting[0])
 	}
 	return out
