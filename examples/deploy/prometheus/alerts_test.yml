@@ -70,6 +70,7 @@ tests:
   - name: outages that no rollout shows
     interval: 1m
     input_series:
+      - {series: 'up{job="dodona", instance="a"}', values: 1x9}
       - {series: 'dona_service_outage{instance="a", service="web"}', values: 1x3 stale}
       - {series: 'dona_service_outage{instance="b", service="web"}', values: 1x3 stale}
       - {series: 'dona_alarms{instance="a", source="rollout"}', values: 1x3 0x5}
