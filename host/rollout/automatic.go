@@ -63,7 +63,7 @@ func (c *Controller) reconcile(tx store.Tx, service string, durability store.Dur
 		case l.quarantined(v.Variant) != nil, v.Stage == waiting && !l.template.GetAuto():
 			l.keep(v.Variant)
 		case v.Stage == waiting && !v.Rolling && !l.restore.Since.IsZero():
-			v.Unordered = fromMS(v.SeenMs).Before(l.restore.Since.Add(reconnectTime))
+			v.Unordered = v.Reconnected || fromMS(v.SeenMs).Before(l.restore.Since.Add(reconnectTime))
 		}
 	}
 	if err := c.retireDue(tx, l, durability); err != nil {
@@ -103,16 +103,18 @@ func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
 // variants that were released after the backup all seem new, in the order in which they reconnect.
 func (l *lineup) restoreBlocker(newest *statev1.VariantRecord) string {
 	var unordered []string
+	predates := false // one of them was running before the restore
 	for _, v := range l.Variants {
 		if v.Stage == waiting && v.Unordered && (v == newest || slices.Contains(l.present, v.Variant)) {
 			unordered = append(unordered, v.Variant)
+			predates = predates || v.Reconnected || fromMS(v.SeenMs).Before(l.restore.Since)
 		}
 	}
 	stableDown := slices.ContainsFunc(l.serving, func(variant string) bool { return l.eligible[variant] == 0 })
 	switch {
 	case newest.Unordered && len(unordered) > 1:
 		return line(fmt.Sprintf("the store was restored, so the order of %s is unknown; choose one with dona rollout weights %s VARIANT=100", strings.Join(unordered, ", "), l.service))
-	case l.restore.Held, l.unconfirmed() && !newest.Rolling && (len(unordered) > 0 || stableDown):
+	case l.restore.Held, l.restore.Unconfirmed && predates, l.unconfirmed() && !newest.Rolling && stableDown:
 		return lifecycle.AwaitsConfirmation
 	}
 	return ""
@@ -126,6 +128,9 @@ func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.Varian
 	}
 	if reason := l.restoreBlocker(v); reason != "" {
 		return block("%s", reason)
+	}
+	if l.unconfirmed() && tx.Now().Sub(l.restore.Since) < catchUpTime {
+		return block("the store was just restored, and instances may still be reconnecting")
 	}
 	if c.o.CheckIdle != nil {
 		if err := c.o.CheckIdle(tx, l.service); refusal.Is(err, refusal.Precondition) {

@@ -42,6 +42,8 @@ func (r *releases) runFault(verb, arg string) bool {
 		delete(r.endpointIDs, arg)
 		_, _, err := service.NewReports(r.plane, r.c, time.Now, nil).Take(r.ctx, service.Reporter{}, batch)
 		r.must(err)
+	case "reconnect":
+		r.register(arg, &donav1.EndpointHeartbeat{Reconnected: true})
 	case "restore":
 		r.must(r.node().RecordRestore(r.ctx))
 	case "confirm":
@@ -103,7 +105,9 @@ func TestRestoredStateStopsAndStartsNothing(t *testing.T) {
 		"one later version": first + "down v1; restore; up v2; wait 90; v2 is HELD: store release; confirm; wait 3; v2 is ROLLING_OUT",
 		"two later versions": first + `down v1; restore; up v3 v2; wait 3; confirm; wait 90; v3 is HELD: order of v3, v2 is unknown; alarm unknown;
 			weights v3; wait 3; v3 is SERVING PROMOTED; v2 is HELD SUPERSEDED; wait 20; v2 is RETIRED SUPERSEDED stop; audited rollout.start 0`,
-		"the next release": first + "restore; wait 90; alarm none; release v2; wait 65; v1 is RETIRED PROMOTED stop",
+		"one that was running": first + "restore; wait 300; reconnect v2; wait 30; v2 is HELD: store release; confirm; wait 3; v2 is ROLLING_OUT",
+		"an immediate release": first + "restore; up v2; wait 15; v2 is HELD: reconnecting; alarm none; wait 10; v2 is ROLLING_OUT",
+		"the next release":     first + "restore; wait 90; alarm none; release v2; wait 65; v1 is RETIRED PROMOTED stop",
 	})
 }
 

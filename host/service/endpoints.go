@@ -95,7 +95,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		if err := p.claimAddress(tx, lease.Scope, old.Endpoint, next.Endpoint); err != nil {
 			return err
 		}
-		if err := p.noteVariant(tx, lease.Scope, next); err != nil {
+		if err := p.noteVariant(tx, lease.Scope, next, beat.Reconnected); err != nil {
 			return err
 		}
 	}

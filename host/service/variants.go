@@ -117,7 +117,7 @@ func (p *Plane) addPresentVariants(tx store.ReadTx, service string, history *sta
 
 // noteVariant queues the variant of a new endpoint for an automatic rollout, unless it was
 // seen before. This happens at registration because a crashed endpoint is gone immediately.
-func (p *Plane) noteVariant(tx store.Tx, service string, e *statev1.EndpointState) error {
+func (p *Plane) noteVariant(tx store.Tx, service string, e *statev1.EndpointState, reconnected bool) error {
 	if e.Draining && !e.Failed && !starting(e) {
 		return nil // it is shutting down
 	}
@@ -128,7 +128,7 @@ func (p *Plane) noteVariant(tx store.Tx, service string, e *statev1.EndpointStat
 	if err != nil {
 		return err
 	}
-	addVariant(history, &statev1.VariantRecord{Variant: e.Endpoint.Variant, Stage: statev1.VariantRecord_STAGE_WAITING, SeenMs: e.RegisteredMs})
+	addVariant(history, &statev1.VariantRecord{Variant: e.Endpoint.Variant, Stage: statev1.VariantRecord_STAGE_WAITING, SeenMs: e.RegisteredMs, Reconnected: reconnected})
 	return p.PutVariantHistory(tx, service, history)
 }
 

@@ -471,5 +471,5 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	return &donav1.EndpointHeartbeat{Service: e.Service, EndpointId: e.ID, Address: e.Address, Variant: e.Variant, Region: e.Region,
 		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
-		ReleaseId: e.Release, AutoRollout: e.AutoRollout}
+		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != ""}
 }

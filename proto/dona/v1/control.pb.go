@@ -1009,7 +1009,9 @@ type EndpointHeartbeat struct {
 	// first message.
 	ReleaseId string `protobuf:"bytes,16,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"`
 	// Turns on automatic rollouts if this registration creates the service.
-	AutoRollout   bool `protobuf:"varint,17,opt,name=auto_rollout,json=autoRollout,proto3" json:"auto_rollout,omitempty"`
+	AutoRollout bool `protobuf:"varint,17,opt,name=auto_rollout,json=autoRollout,proto3" json:"auto_rollout,omitempty"`
+	// A host has accepted this registration before, so a store without its variant is outdated.
+	Reconnected   bool `protobuf:"varint,18,opt,name=reconnected,proto3" json:"reconnected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1159,6 +1161,13 @@ func (x *EndpointHeartbeat) GetReleaseId() string {
 func (x *EndpointHeartbeat) GetAutoRollout() bool {
 	if x != nil {
 		return x.AutoRollout
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetReconnected() bool {
+	if x != nil {
+		return x.Reconnected
 	}
 	return false
 }
@@ -7901,7 +7910,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xd1\x04\n" +
+	"\x05Empty\"\xf3\x04\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -7923,7 +7932,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\afailure\x18\x0f \x01(\tR\afailure\x12\x1d\n" +
 	"\n" +
 	"release_id\x18\x10 \x01(\tR\treleaseId\x12!\n" +
-	"\fauto_rollout\x18\x11 \x01(\bR\vautoRollout\x1a9\n" +
+	"\fauto_rollout\x18\x11 \x01(\bR\vautoRollout\x12 \n" +
+	"\vreconnected\x18\x12 \x01(\bR\vreconnected\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"R\n" +

@@ -1143,7 +1143,8 @@ type VariantRecord struct {
 	Served             *Leftovers               `protobuf:"bytes,13,opt,name=served,proto3" json:"served,omitempty"`                                             // its processes when a promotion replaced it
 	FailureLimit       float64                  `protobuf:"fixed64,14,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`           // a standby: the share of failed calls above which its successor is failing; 0 = unknown
 	FailingSuccessor   string                   `protobuf:"bytes,15,opt,name=failing_successor,json=failingSuccessor,proto3" json:"failing_successor,omitempty"` // a standby: the variant that was seen failing and has not recovered
-	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                      // WAITING: it reconnected after a restore, so its place in the history means nothing
+	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                      // WAITING: it may be older than a restore, so its place in the history means nothing
+	Reconnected        bool                     `protobuf:"varint,17,opt,name=reconnected,proto3" json:"reconnected,omitempty"`                                  // WAITING: its first endpoint had been registered before
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1286,6 +1287,13 @@ func (x *VariantRecord) GetFailingSuccessor() string {
 func (x *VariantRecord) GetUnordered() bool {
 	if x != nil {
 		return x.Unordered
+	}
+	return false
+}
+
+func (x *VariantRecord) GetReconnected() bool {
+	if x != nil {
+		return x.Reconnected
 	}
 	return false
 }
@@ -2061,7 +2069,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x97\x05\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xb9\x05\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2081,7 +2089,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06served\x18\r \x01(\v2\x13.state.v1.LeftoversR\x06served\x12#\n" +
 	"\rfailure_limit\x18\x0e \x01(\x01R\ffailureLimit\x12+\n" +
 	"\x11failing_successor\x18\x0f \x01(\tR\x10failingSuccessor\x12\x1c\n" +
-	"\tunordered\x18\x10 \x01(\bR\tunordered\"X\n" +
+	"\tunordered\x18\x10 \x01(\bR\tunordered\x12 \n" +
+	"\vreconnected\x18\x11 \x01(\bR\vreconnected\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
