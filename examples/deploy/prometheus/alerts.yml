@@ -70,7 +70,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A promoted version is failing, or releases are waiting after a restore. Run dona host.
+          summary: A promoted version is failing, or releases are waiting after a restore. Run dona store info.
       - alert: DodonaProxyStale
         expr: max by (job, instance) (dona_proxy_config_stale) == 1
         for: 2m

@@ -2,7 +2,6 @@ package render
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -24,15 +23,6 @@ func (s Style) experience(reply *donav1.StatusReply) (lines []string) {
 	for _, alarm := range h.GetAlarms() {
 		if alarm != reply.GetRollout().GetAlarm() { // the rollout's block shows that one
 			lines = append(lines, s.Warn("alarm: "+Clean(alarm)))
-		}
-	}
-	return lines
-}
-
-func (s Style) failingServices(replies []*donav1.StatusReply) (lines []string) {
-	for _, r := range replies {
-		if h := r.GetHealth(); h.GetOutage() != nil {
-			lines = append(lines, s.Warn(Clean(fmt.Sprintf("FAILING: %s: %s; see dona status %[1]s", r.GetConfig().GetService(), h.Summary))))
 		}
 	}
 	return lines

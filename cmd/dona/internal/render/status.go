@@ -298,7 +298,7 @@ func (s Style) Overview(replies []*donav1.StatusReply) []string {
 		t.add(Clean(c.GetService()), strconv.FormatUint(c.GetVersion(), 10), strconv.Itoa(len(c.GetEndpoints())),
 			strconv.Itoa(len(c.GetFlags())), orDefault(strings.Join(weights, ", "), "-"), rollout)
 	}
-	return append(s.failingServices(replies), t.lines(s)...)
+	return t.lines(s)
 }
 
 func sorted[V any](m map[string]V) []string {

@@ -84,6 +84,11 @@ func showOverview(a *cliapp.App, c *cliapp.Conn) error {
 	if err != nil {
 		return err
 	}
+	for _, status := range all {
+		if health := status.GetHealth(); health.GetOutage() != nil {
+			a.Warnf("%s: %s; see dona status %[1]s", status.GetConfig().GetService(), health.Summary)
+		}
+	}
 	return a.PrintLines(a.Style().Overview(all)...)
 }
 
