@@ -79,3 +79,20 @@ func TestUnconfirmed(t *testing.T) {
 	replica.Restart()
 	redistest.Await(t, "hard writes are taken again", func() bool { return put(s, store.Hard, "k", "newest") == nil })
 }
+
+// Otherwise no snapshot could carry a rollback until the replica returns.
+func TestReadsOutlastAnUnconfirmedWrite(t *testing.T) {
+	master := redistest.Start(t, redistest.Safe...)
+	replica := redistest.Start(t, append([]string{"replicaof", "127.0.0.1 " + master.Port()}, redistest.Safe...)...)
+	(&redistest.Group{}).AwaitReplicas(t, master, 1)
+	o := options(t, url(master), newCluster())
+	o.Replicas, o.CallTimeout = 1, 500*time.Millisecond
+	s := open(t, o)
+	redistest.Await(t, "a first write", func() bool { return put(s, store.Hard, "k", "old") == nil })
+	replica.Stop()
+	if err := put(s, store.Hard, "k", "new"); !errors.Is(err, store.ErrUnknown) {
+		t.Fatalf("a durable write without its replica: %v", err)
+	}
+	replica.Kill()
+	redistest.Await(t, "a read", func() bool { v, err := get(s, "k"); return err == nil && v == "new" })
+}
