@@ -260,13 +260,14 @@ func (h *Host) Await(ctx context.Context, kind Kind, name string) error {
 	s.want()
 	for {
 		s.mu.Lock()
-		state, away := s.state, s.awayLocked()
+		state, away, removed := s.state, s.awayLocked(), s.gone
 		s.mu.Unlock()
-		switch state {
-		case StateReady:
+		switch {
+		case state == StateReady:
 			return nil
-		case StateStarting:
-		default:
+		case state == StateStarting && removed: // its later changes are not announced
+			return fmt.Errorf("plugin %s was removed: %w", s.id, ErrUnknown)
+		case state != StateStarting:
 			return away
 		}
 		select {
