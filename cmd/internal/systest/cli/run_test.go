@@ -5,6 +5,7 @@ package cli
 import (
 	"net"
 	"net/http"
+	"os/exec"
 	"strconv"
 	"strings"
 	"syscall"
@@ -108,11 +109,11 @@ func TestRunKeepsItsPortAndMarksOnlyARetirement(t *testing.T) {
 // The host and the application share a network namespace, in which the route to the host
 // determines the machine's address.
 func TestRunFollowsTheAddressOfItsMachine(t *testing.T) {
-	s := newSandbox(t, "python3", "ip", "unshare")
 	const isolated = "unshare --map-root-user --net --pid --mount-proc --kill-child "
-	if s.command(isolated+"true").Run() != nil {
-		t.Skip("user namespaces are disabled")
+	if exec.Command("sh", "-c", isolated+"true").Run() != nil {
+		t.Skip("missing tool: unshare (user namespaces are disabled)")
 	}
+	s := newSandbox(t, "python3", "ip")
 	s.Write("machine.sh", `ip link set lo up
 ip address add 172.17.0.1/32 dev lo
 dona-host init cluster
