@@ -103,6 +103,12 @@ func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
 // variants that were released after the backup all seem new, in the order in which they reconnect.
 func (l *lineup) restoreBlocker(newest *statev1.VariantRecord) string {
 	var unordered []string
+	for _, variant := range l.serving {
+		// One that reconnects late may be older than a variant that got the traffic since the restore.
+		if newest.Reconnected && (l.record(variant).GetReconnected() || fromMS(l.rollout.GetCreatedMs()).After(l.restore.Since)) {
+			unordered = append(unordered, variant)
+		}
+	}
 	predates := false // one of them was running before the restore
 	for _, v := range l.Variants {
 		if v.Stage == waiting && v.Unordered && (v == newest || slices.Contains(l.present, v.Variant)) {

@@ -106,6 +106,9 @@ func TestRestoredStateStopsAndStartsNothing(t *testing.T) {
 		"two later versions": first + `down v1; restore; up v3 v2; wait 3; confirm; wait 90; v3 is HELD: order of v3, v2 is unknown; alarm unknown;
 			weights v3; wait 3; v3 is SERVING PROMOTED; v2 is HELD SUPERSEDED; wait 20; v2 is RETIRED SUPERSEDED stop; audited rollout.start 0`,
 		"one that was running": first + "restore; wait 300; reconnect v2; wait 30; v2 is HELD: store release; confirm; wait 3; v2 is ROLLING_OUT",
+		"a late standby": first + `down v1; restore; reconnect v3; wait 3; weights v3; confirm; wait 300; reconnect v2; wait 30;
+			v2 is HELD: order of v3, v2 is unknown; weights v3; wait 25; v2 is RETIRED SUPERSEDED stop; release v4; v4 is SERVING PROMOTED`,
+		"late after a release": first + "restore; confirm; wait 90; release v3; reconnect v2; wait 30; v2 is HELD: order of v3, v2 is unknown",
 		"an immediate release": first + "restore; up v2; wait 15; v2 is HELD: reconnecting; alarm none; wait 10; v2 is ROLLING_OUT",
 		"the next release":     first + "restore; wait 90; alarm none; release v2; wait 65; v1 is RETIRED PROMOTED stop",
 	})

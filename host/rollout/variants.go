@@ -71,14 +71,17 @@ func (h history) keep(variant string) *statev1.VariantRecord {
 		i, h.Variants = len(h.Variants), append(h.Variants, nil)
 	}
 	old := h.Variants[i]
-	h.Variants[i] = &statev1.VariantRecord{Variant: variant, Outcome: old.GetOutcome(), RolloutId: old.GetRolloutId(), Rolling: old.GetRolling(), Image: old.GetImage()}
+	h.Variants[i] = &statev1.VariantRecord{
+		Variant: variant, Outcome: old.GetOutcome(), RolloutId: old.GetRolloutId(), Rolling: old.GetRolling(), Image: old.GetImage(),
+		Reconnected: old.GetReconnected(),
+	}
 	return h.Variants[i]
 }
 
 // reset is keep for a new attempt to release the variant.
 func (h history) reset(variant string) *statev1.VariantRecord {
 	v := h.keep(variant)
-	v.Outcome, v.RolloutId = noOutcome, ""
+	v.Outcome, v.RolloutId, v.Reconnected = noOutcome, "", false
 	return v
 }
 
