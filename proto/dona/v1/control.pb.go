@@ -4081,8 +4081,11 @@ type AnalysisQuery struct {
 	IntervalSeconds     uint32                 `protobuf:"varint,14,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`               // time between evaluations, at most 3600; 0 = 1
 	When                AnalysisQuery_When     `protobuf:"varint,15,opt,name=when,proto3,enum=dona.v1.AnalysisQuery_When" json:"when,omitempty"`
 	Advisory            bool                   `protobuf:"varint,16,opt,name=advisory,proto3" json:"advisory,omitempty"` // recorded, but never holds or ends the rollout
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// How long data takes to appear in the backend, at most 3600. The query is evaluated that
+	// far in the past, and a step lasts until a measurement covers its end.
+	DelaySeconds  uint32 `protobuf:"varint,17,opt,name=delay_seconds,json=delaySeconds,proto3" json:"delay_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AnalysisQuery) Reset() {
@@ -4225,6 +4228,13 @@ func (x *AnalysisQuery) GetAdvisory() bool {
 		return x.Advisory
 	}
 	return false
+}
+
+func (x *AnalysisQuery) GetDelaySeconds() uint32 {
+	if x != nil {
+		return x.DelaySeconds
+	}
+	return 0
 }
 
 type ControlRolloutRequest struct {
@@ -8275,7 +8285,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vRolloutStep\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1a\n" +
-	"\bapproval\x18\x03 \x01(\bR\bapproval\"\x87\x05\n" +
+	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xac\x05\n" +
 	"\rAnalysisQuery\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eprometheus_url\x18\x02 \x01(\tR\rprometheusUrl\x12\x14\n" +
@@ -8296,7 +8306,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"skip_steps\x18\r \x01(\rR\tskipSteps\x12)\n" +
 	"\x10interval_seconds\x18\x0e \x01(\rR\x0fintervalSeconds\x12/\n" +
 	"\x04when\x18\x0f \x01(\x0e2\x1b.dona.v1.AnalysisQuery.WhenR\x04when\x12\x1a\n" +
-	"\badvisory\x18\x10 \x01(\bR\badvisory\"I\n" +
+	"\badvisory\x18\x10 \x01(\bR\badvisory\x12#\n" +
+	"\rdelay_seconds\x18\x11 \x01(\rR\fdelaySeconds\"I\n" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_EACH_STEP\x10\x01\x12\x17\n" +
