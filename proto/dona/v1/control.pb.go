@@ -4081,8 +4081,8 @@ type AnalysisQuery struct {
 	IntervalSeconds     uint32                 `protobuf:"varint,14,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`               // time between evaluations, at most 3600; 0 = 1
 	When                AnalysisQuery_When     `protobuf:"varint,15,opt,name=when,proto3,enum=dona.v1.AnalysisQuery_When" json:"when,omitempty"`
 	Advisory            bool                   `protobuf:"varint,16,opt,name=advisory,proto3" json:"advisory,omitempty"` // recorded, but never holds or ends the rollout
-	// How long data takes to appear in the backend, at most 3600. The query is evaluated that
-	// far in the past, and a step lasts until a measurement covers its end.
+	// How long an event takes to appear in the backend, at most 3600. Each step lasts that much
+	// longer, so that its final measurement covers its end.
 	DelaySeconds  uint32 `protobuf:"varint,17,opt,name=delay_seconds,json=delaySeconds,proto3" json:"delay_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
