@@ -77,6 +77,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Proxy {{ $labels.instance }} cannot reach a host, so it misses releases and rollbacks.
+      - alert: DodonaProxyCertificateExpiring # assumes certificates that last at least 30 days
+        expr: dona_proxy_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: An HTTPS certificate of proxy {{ $labels.instance }} is missing or expires within 7 days. Check the proxy's log.
       - alert: DodonaStableFailing
         expr: >-
           max by (job, service) (dona_variant_error_ratio{role="stable"}) > 0.1

@@ -83,3 +83,15 @@ tests:
           - {labels: '{alertname="DodonaReleaseAlarm"}', value: 1}
           - {labels: '{alertname="DodonaProxyStale", instance="edge"}', value: 1}
       - {expr: ALERTS, eval_time: 6m, exp_samples: []}
+  - name: a proxy's certificate is missing or about to expire
+    interval: 1m
+    input_series:
+      - {series: 'dona_proxy_certificate_expiry_timestamp_seconds{domain="missing"}', values: 0x12}
+      - {series: 'dona_proxy_certificate_expiry_timestamp_seconds{domain="tomorrow"}', values: 86400x12}
+      - {series: 'dona_proxy_certificate_expiry_timestamp_seconds{domain="renewed"}', values: 86400x5 7776000x6}
+    promql_expr_test:
+      - expr: count by (domain) (ALERTS{alertname="DodonaProxyCertificateExpiring", alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{domain="missing"}', value: 1}
+          - {labels: '{domain="tomorrow"}', value: 1}

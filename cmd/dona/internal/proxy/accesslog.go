@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// accessEntry omits the query, headers and unit, which often contain secrets.
+// accessEntry omits the query, the unit and most headers, which often contain secrets.
 type accessEntry struct {
 	Time       time.Time `json:"time"`
 	Client     string    `json:"client"`
@@ -23,6 +23,9 @@ type accessEntry struct {
 	Endpoint   string    `json:"endpoint,omitempty"`
 	Reason     string    `json:"reason,omitempty"`
 	Error      string    `json:"error,omitempty"`
+
+	ForwardedFor string `json:"forwarded_for,omitempty"`
+	RequestID    string `json:"request_id,omitempty"`
 }
 
 func (s *Server) logAccess(w *response, elapsed time.Duration) {
@@ -31,6 +34,7 @@ func (s *Server) logAccess(w *response, elapsed time.Duration) {
 		Time: w.start.UTC(), Client: r.RemoteAddr, Protocol: r.Proto, Method: r.Method, Host: r.Host, Path: cmp.Or(r.URL.RawPath, r.URL.EscapedPath()),
 		Status: w.status, GRPCStatus: w.grpcStatus(), Bytes: w.bytes, DurationMS: float64(elapsed.Microseconds()) / 1000,
 		Service: result.Service, Variant: result.Endpoint.Variant, Endpoint: result.Endpoint.Address, Reason: result.Reason,
+		ForwardedFor: s.forwardedClient(r), RequestID: r.Header.Get(requestIDHeader),
 	}
 	if result.Err != nil {
 		entry.Error = result.Err.Error()

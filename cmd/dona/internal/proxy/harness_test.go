@@ -182,6 +182,7 @@ type process struct {
 	t                 *testing.T
 	Listen            string
 	Admin             string `json:"metrics_listen"`
+	Redirect          string `json:"redirect_listen"`
 	stderr, accessLog string // files
 	terminate, wait   func()
 }

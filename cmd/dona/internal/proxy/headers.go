@@ -1,12 +1,17 @@
 package proxy
 
 import (
+	"encoding/binary"
+	"encoding/hex"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
 	"slices"
 	"strings"
 )
+
+const requestIDHeader = "X-Request-Id"
 
 // rewrite completes the outbound request, on which the ingress has already replaced
 // X-Forwarded-For, -Host and -Proto.
@@ -23,6 +28,10 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 			delete(out, "Via")
 		}
 	}
+	if ids := out[requestIDHeader]; len(ids) == 0 || ids[0] == "" {
+		ids = []string{newRequestID()}
+		in[requestIDHeader], out[requestIDHeader] = ids, ids // the access log reads the inbound request
+	}
 	trusted := s.trusts(p.In)
 	for name := range out {
 		switch name {
@@ -34,6 +43,7 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 		}
 	}
 	if !trusted {
+		s.adviseTrust(p.In)
 		return
 	}
 	out.Set("X-Forwarded-For", strings.Join(slices.Concat(in["X-Forwarded-For"], out["X-Forwarded-For"]), ", "))
@@ -49,9 +59,45 @@ func (s *Server) trusts(r *http.Request) bool {
 		return false
 	}
 	peer, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err == nil && slices.ContainsFunc(s.config.TrustedProxies, func(p netip.Prefix) bool {
-		return p.Contains(peer.Addr().Unmap().WithZone(""))
-	})
+	return err == nil && s.trustsAddr(peer.Addr())
+}
+
+func (s *Server) trustsAddr(addr netip.Addr) bool {
+	return slices.ContainsFunc(s.config.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(addr.Unmap().WithZone("")) })
+}
+
+// adviseTrust warns once if an untrusted peer appears to be the operator's own front server.
+func (s *Server) adviseTrust(r *http.Request) {
+	if len(r.Header["X-Forwarded-Proto"]) == 0 || s.advised.Load() {
+		return
+	}
+	peer, _ := netip.ParseAddrPort(r.RemoteAddr)
+	if addr := peer.Addr(); (addr.IsPrivate() || addr.IsLoopback()) && !s.advised.Swap(true) {
+		s.config.Log.Warn("discarding X-Forwarded-Proto, which can cause redirect loops; if this peer is your load balancer, add it to --trusted-proxy", "peer", addr.String())
+	}
+}
+
+// forwardedClient returns the address from which the trusted proxies received a request, or "".
+// Earlier entries of X-Forwarded-For are the client's own claims.
+func (s *Server) forwardedClient(r *http.Request) (client string) {
+	if !s.trusts(r) {
+		return ""
+	}
+	for _, entry := range slices.Backward(strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")) {
+		client = strings.TrimSpace(entry)
+		if addr, err := netip.ParseAddr(client); err != nil || !s.trustsAddr(addr) {
+			break
+		}
+	}
+	return client
+}
+
+// newRequestID returns 32 random hexadecimal digits. They are not a secret.
+func newRequestID() string {
+	var id [16]byte
+	binary.LittleEndian.PutUint64(id[:8], rand.Uint64())
+	binary.LittleEndian.PutUint64(id[8:], rand.Uint64())
+	return hex.EncodeToString(id[:])
 }
 
 // isForwarding reports whether applications expect a header to come from a proxy.

@@ -109,10 +109,9 @@ func (m *metrics) observe(w *response, elapsed time.Duration) {
 	}
 }
 
-// serveAdmin serves metrics and health checks. stop waits briefly for the connections
+// serveAuxiliary serves health checks or redirects. stop waits briefly for the connections
 // already accepted, because a check that failed in a takeover would count against the successor.
-func (s *Server) serveAdmin(l net.Listener, failed chan<- error) (stop func()) {
-	server := s.httpServer(s.adminHandler())
+func serveAuxiliary(server *http.Server, l net.Listener, failed chan<- error) (stop func()) {
 	server.ReadTimeout, server.WriteTimeout = headerTimeout, headerTimeout
 	var open atomic.Int64
 	server.ConnState = func(_ net.Conn, state http.ConnState) {

@@ -6,7 +6,6 @@ package proxy
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"log"
@@ -19,8 +18,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/net/netutil"
 	"golang.org/x/time/rate"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/endpoint"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -39,9 +40,10 @@ var headerTimeout = 10 * time.Second // also limits the TLS handshake; tests ext
 type Config struct {
 	Ingress        dona.IngressConfig // the server sets Request and Rewrite
 	Targeting      Targeting
-	TrustedProxies []netip.Prefix // peers whose forwarding headers are kept
-	Certificate    *Certificate   // nil = plaintext
-	NoVia          bool           // do not add this proxy to the Via header
+	TrustedProxies []netip.Prefix   // peers whose forwarding headers are kept
+	Certificate    *Certificate     // nil = plaintext, unless ACME is set
+	ACME           *autotls.Manager // nil = no automatic certificates
+	NoVia          bool             // do not add this proxy to the Via header
 
 	MaxConnections  int           // required
 	ClientTimeout   time.Duration // required; for each read of a request body and each write
@@ -67,6 +69,7 @@ type Server struct {
 	inFlight atomic.Int64
 	stopping atomic.Bool // responses close their connection
 	unready  atomic.Bool
+	advised  atomic.Bool // --trusted-proxy has been suggested
 }
 
 // New returns a server that routes with client.
@@ -79,15 +82,16 @@ func New(client *dona.Client, config Config) (*Server, error) {
 		return nil, err
 	}
 	s.metrics = newMetrics(s)
+	s.registerExpiry()
 	return s, nil
 }
 
 // Ready waits until the routing configuration has been loaded.
 func (s *Server) Ready(ctx context.Context) error { return s.ingress.Ready(ctx) }
 
-// Serve proxies requests on public, and serves metrics and health checks on admin,
-// which may be nil. When ctx ends it shuts down gracefully and returns nil.
-func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) error {
+// Serve proxies requests on public, serves metrics and health checks on admin, and redirects to
+// HTTPS on redirect. Only public is required. When ctx ends it shuts down gracefully and returns nil.
+func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPListener) error {
 	if s.config.AccessLog != nil {
 		s.accessLog = logqueue.AccessLog(s.config.AccessLog, s.config.Log)
 		defer s.accessLog.Close()
@@ -97,28 +101,34 @@ func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) erro
 	// Ending this context cancels every request and closes every connection.
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
-	failed := make(chan error, 3)
+	failed := make(chan error, 4)
 	if admin != nil {
-		defer s.serveAdmin(admin, failed)()
+		defer serveAuxiliary(s.httpServer(s.adminHandler()), admin, failed)()
+	}
+	if redirect != nil {
+		server := s.redirectServer(public.Addr().(*net.TCPAddr).Port)
+		defer serveAuxiliary(server, netutil.LimitListener(redirect, s.config.MaxConnections), failed)()
 	}
 
 	server := s.httpServer(http.HandlerFunc(s.handle))
 	server.BaseContext = func(net.Listener) context.Context { return running }
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
-	server.Protocols.SetHTTP2(s.config.Certificate != nil)
-	server.Protocols.SetUnencryptedHTTP2(s.config.Certificate == nil)
+	server.Protocols.SetHTTP2(s.config.Secure())
+	server.Protocols.SetUnencryptedHTTP2(!s.config.Secure())
 	l := &listener{
 		TCPListener: public, server: s, handler: server.Handler, running: context.WithValue(running, http.ServerContextKey, server),
-		slots: make(chan struct{}, s.config.MaxConnections), others: make(chan net.Conn),
+		slots: make(chan struct{}, s.config.MaxConnections), others: make(chan net.Conn), tls: s.config.tlsConfig(),
 	}
 	l.closed, l.close = context.WithCancel(running)
 	var drain context.CancelFunc
 	l.draining, drain = context.WithCancel(running)
 	defer drain()
 	if cert := s.config.Certificate; cert != nil {
-		l.tls = &tls.Config{GetCertificate: cert.get, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
 		work.Go(func() { cert.watch(running, s.config.Log) })
+	}
+	if s.config.ACME != nil {
+		s.config.ACME.Start(running)
 	}
 	work.Go(func() { failed <- server.Serve(l) })
 	work.Go(func() { failed <- l.admit(); drain() })
@@ -136,7 +146,7 @@ func (s *Server) Serve(ctx context.Context, public, admin *net.TCPListener) erro
 	} else if admin != nil {
 		_ = admin.Close()
 	}
-	_ = public.Close()
+	_, _ = public.Close(), redirect.Close() // Close accepts a nil receiver
 	<-l.draining.Done()
 	s.shutdown(server, l, abort)
 	return err

@@ -4,15 +4,19 @@ import (
 	"cmp"
 	"net"
 	"net/http"
+	"net/mail"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/crypto/acme"
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
 	"github.com/dodona-project/dodona/cmd/dona/internal/workload"
@@ -25,9 +29,10 @@ type proxyFlags struct {
 	enroll workload.TokenFlags
 
 	config proxy.Config
+	acme   autotls.Config
 
 	listen, metricsListen, takeover    string
-	accessLog                          string
+	redirectListen, accessLog          string
 	caller, region, zone, cacheDir     string
 	cert, key                          string
 	upstreamCA, upstreamName           string
@@ -49,6 +54,11 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&f.cacheDir, "cache-dir", "", "directory for the last routing configuration, to start while no host is reachable")
 	fs.StringVar(&f.cert, "tls-cert", "", "PEM certificate chain for the listener; reloaded on change")
 	fs.StringVar(&f.key, "tls-key", "", "PEM private key for --tls-cert")
+	fs.StringArrayVar(&f.acme.Domains, "domain", nil, "serve HTTPS for this `NAME` with a certificate from an ACME CA, and accept the CA's terms of service; repeatable")
+	fs.StringVar(&f.acme.Dir, "acme-dir", "", "directory for the ACME account key and certificates (required with --domain)")
+	fs.StringVar(&f.acme.URL, "acme-url", acme.LetsEncryptURL, "directory URL of the ACME CA")
+	fs.StringVar(&f.acme.Email, "acme-email", "", "contact address for the ACME account")
+	fs.StringVar(&f.redirectListen, "redirect-listen", "", "address that redirects HTTP to HTTPS and responds to ACME challenges, such as :80")
 	fs.BoolVar(&f.upstreamTLS, "upstream-tls", false, "connect to endpoints with TLS")
 	fs.StringVar(&f.upstreamCA, "upstream-ca", "", "PEM CA bundle for endpoint certificates; implies --upstream-tls (default: system CAs)")
 	fs.StringVar(&f.upstreamName, "upstream-server-name", "", "name in endpoint certificates; implies --upstream-tls (default: the service name)")
@@ -105,7 +115,7 @@ func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	return cmp.Or(
 		f.resolveTargeting("header", f.unitHeader, f.attributeHeaders),
 		f.resolveTargeting("cookie", f.unitCookie, f.attributeCookies),
-		f.resolveStatuses(), f.resolveTLS())
+		f.resolveStatuses(), f.resolveACME(fs), f.resolveTLS())
 }
 
 // checkProxyFlag validates one flag that was set. An empty value is usually an unset
@@ -122,11 +132,19 @@ func checkProxyFlag(flag *pflag.Flag) error {
 		if value == "" {
 			return cliapp.Usagef("--%s must not be empty", flag.Name)
 		}
+	case "acme-url":
+		if u, err := url.Parse(value); err != nil || u.Scheme != "https" || u.Hostname() == "" {
+			return cliapp.Usagef("--acme-url must be an https:// URL, got %s", limits.Quote(value))
+		}
+	case "acme-email":
+		if address, err := mail.ParseAddress(value); value != "" && (err != nil || address.Address != value) {
+			return cliapp.Usagef("--acme-email must be an email address, got %s", limits.Quote(value))
+		}
 	case "unit-header", "unit-cookie":
 		if !httpguts.ValidHeaderFieldName(value) {
 			return cliapp.Usagef("--%s must be a valid %s name, got %s", flag.Name, strings.TrimPrefix(flag.Name, "unit-"), limits.Quote(value))
 		}
-	case "listen", "metrics-listen":
+	case "listen", "metrics-listen", "redirect-listen":
 		_, port, _ := net.SplitHostPort(value)
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 			return cliapp.Usagef("--%s must be HOST:PORT or :PORT, got %s", flag.Name, limits.Quote(value))
@@ -187,6 +205,25 @@ func (f *proxyFlags) resolveStatuses() error {
 			return failed
 		}
 		return byDefault
+	}
+	return nil
+}
+
+func (f *proxyFlags) resolveACME(fs *pflag.FlagSet) (err error) {
+	for i, name := range f.acme.Domains {
+		if f.acme.Domains[i], err = autotls.Domain(name); err != nil {
+			return cliapp.Usagef("--domain %v", err)
+		}
+	}
+	switch automatic := len(f.acme.Domains) > 0; {
+	case automatic && f.cert != "":
+		return cliapp.Usagef("--domain cannot be combined with --tls-cert")
+	case automatic && f.acme.Dir == "":
+		return cliapp.Usagef("--domain requires --acme-dir, a directory that keeps the certificates across restarts")
+	case !automatic && slices.ContainsFunc([]string{"acme-dir", "acme-url", "acme-email"}, fs.Changed):
+		return cliapp.Usagef("--acme-dir, --acme-url and --acme-email require --domain")
+	case !automatic && f.cert == "" && f.redirectListen != "":
+		return cliapp.Usagef("--redirect-listen requires --domain or --tls-cert")
 	}
 	return nil
 }

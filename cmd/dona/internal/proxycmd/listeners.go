@@ -14,6 +14,7 @@ import (
 // replaces, or from the flags.
 type listeners struct {
 	public, admin *net.TCPListener
+	redirect      *net.TCPListener  // nil without --redirect-listen
 	takeover      *net.UnixListener // nil without --takeover-socket
 	predecessor   *net.UnixConn     // to the proxy that still accepts on these sockets, or nil
 }
@@ -21,21 +22,23 @@ type listeners struct {
 // open must be followed by close, even if it fails.
 func (l *listeners) open(a *cliapp.App, f *proxyFlags) (err error) {
 	if activated(a) {
-		err = l.activate(a)
+		err = l.activate(a, f.redirectListen)
 	} else if f.takeover != "" {
 		err = l.inherit(f.takeover, a.Timeout)
 	}
 	if err != nil {
 		return err
 	}
-	if l.predecessor != nil && l.admin != nil && (f.metricsListen == "" || !listensOn(l.admin, f.metricsListen)) {
-		_ = l.admin.Close() // the metrics address has changed
-		l.admin = nil
+	if l.predecessor != nil {
+		l.admin, l.redirect = keepIfConfigured(l.admin, f.metricsListen), keepIfConfigured(l.redirect, f.redirectListen)
 	}
 	if l.public, err = listenTCP("--listen", f.listen, l.public); err != nil {
 		return err
 	}
 	if l.admin, err = listenTCP("--metrics-listen", f.metricsListen, l.admin); err != nil {
+		return err
+	}
+	if l.redirect, err = listenTCP("--redirect-listen", f.redirectListen, l.redirect); err != nil {
 		return err
 	}
 	if l.public == nil {
@@ -50,7 +53,7 @@ func (l *listeners) open(a *cliapp.App, f *proxyFlags) (err error) {
 }
 
 func (l *listeners) close() {
-	_, _ = l.public.Close(), l.admin.Close() // both accept a nil receiver
+	_, _, _ = l.public.Close(), l.admin.Close(), l.redirect.Close() // Close accepts a nil receiver
 	if _ = l.takeover.Close(); l.predecessor != nil {
 		_ = l.predecessor.Close()
 	}
@@ -59,40 +62,55 @@ func (l *listeners) close() {
 // activated reports whether systemd passed sockets to this process.
 func activated(a *cliapp.App) bool { return a.Getenv("LISTEN_PID") == strconv.Itoa(os.Getpid()) }
 
-// activate adopts the sockets from systemd, as described in sd_listen_fds(3).
-func (l *listeners) activate(a *cliapp.App) error {
+// activate adopts the sockets from systemd, as described in sd_listen_fds(3). The sockets
+// of one unit share a name, so the one for redirects is recognized by its address.
+func (l *listeners) activate(a *cliapp.App, redirectAddress string) error {
 	const firstFD = 3
 	count, _ := strconv.Atoi(a.Getenv("LISTEN_FDS"))
 	names := strings.Split(a.Getenv("LISTEN_FDNAMES"), ":")
 	for i := range count {
-		if err := l.adopt(firstFD+i, i < len(names) && names[i] == "metrics"); err != nil {
+		slot := &l.public
+		if i < len(names) && names[i] == "metrics" {
+			slot = &l.admin
+		}
+		if err := l.adopt(firstFD+i, slot, redirectAddress); err != nil {
 			return cliapp.Configf("socket activation: %v", err)
 		}
 	}
 	return nil
 }
 
-// adopt turns an inherited file descriptor into a listener, and closes the descriptor.
-func (l *listeners) adopt(fd int, admin bool) error {
+// adopt turns an inherited file descriptor into a listener, and closes the descriptor. A TCP
+// listener is stored in slot, unless it listens on redirectAddress.
+func (l *listeners) adopt(fd int, slot **net.TCPListener, redirectAddress string) error {
 	file := os.NewFile(uintptr(fd), "descriptor "+strconv.Itoa(fd))
 	defer func() { _ = file.Close() }()
 	listener, err := net.FileListener(file)
 	if err != nil {
 		return err
 	}
-	slot := &l.public
-	if admin {
-		slot = &l.admin
+	tcp, ok := listener.(*net.TCPListener)
+	if ok && redirectAddress != "" && listensOn(tcp, redirectAddress) {
+		slot = &l.redirect
 	}
-	if tcp, ok := listener.(*net.TCPListener); ok && *slot == nil {
+	if ok && *slot == nil {
 		*slot = tcp
 	} else if unix, ok := listener.(*net.UnixListener); ok && l.predecessor != nil {
 		l.takeover = unix
 	} else {
 		_ = listener.Close()
-		return fmt.Errorf("unexpected socket %s: pass one TCP socket, and optionally one named metrics", listener.Addr())
+		return fmt.Errorf("unexpected socket %s: pass one TCP socket, and optionally one named metrics and one that matches --redirect-listen", listener.Addr())
 	}
 	return nil
+}
+
+// keepIfConfigured closes an optional inherited listener whose flag was changed or removed.
+func keepIfConfigured(l *net.TCPListener, address string) *net.TCPListener {
+	if l != nil && (address == "" || !listensOn(l, address)) {
+		_ = l.Close()
+		return nil
+	}
+	return l
 }
 
 // listenTCP returns the inherited listener, which must match the flag, or opens one.

@@ -5,15 +5,16 @@ package proxycmd
 import (
 	"cmp"
 	"context"
-	"net"
 	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/proxy"
 	"github.com/dodona-project/dodona/cmd/dona/internal/workload"
+	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
@@ -36,6 +37,7 @@ rollouts, flags and residency rules, and reports each outcome for canary analysi
 Without --service, the ingress rules select the service by host and path.
 
   dona proxy --listen 127.0.0.1:8080 --service web --sticky --no-via
+  dona proxy --listen :443 --redirect-listen :80 --domain example.com --acme-dir ./acme
   dona proxy --listen :443 --tls-cert cert.pem --tls-key key.pem --identity ./edge
 
 The proxy keeps serving while no host is reachable. On SIGINT or SIGTERM it finishes
@@ -83,6 +85,11 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 		defer func() { _ = file.Close() }()
 		config.AccessLog = file
 	}
+	if len(f.acme.Domains) > 0 {
+		if config.ACME, err = autotls.New(ctx, f.acme, w.Log); err != nil {
+			return cliapp.Configf("--acme-dir: %v", err)
+		}
+	}
 	var l listeners
 	defer l.close()
 	if err := l.open(a, f); err != nil {
@@ -111,9 +118,10 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 			w.Log.Warn("no routing configuration yet; responding 503 until a host provides it", "error", err)
 		}
 	}
-	if err := announceProxy(a, l.public, l.admin, config.Certificate != nil); err != nil {
+	if err := announceProxy(a, &l, config.Secure()); err != nil {
 		return err
 	}
+	sdnotify.Ready()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	if l.takeover != nil {
@@ -124,22 +132,26 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 			}
 		}()
 	}
-	if err := server.Serve(ctx, l.public, l.admin); err != nil {
+	if err := server.Serve(ctx, l.public, l.admin, l.redirect); err != nil {
 		return cliapp.Failf("FAILED", "the proxy stopped: %v", err)
 	}
 	return nil
 }
 
-func announceProxy(a *cliapp.App, public, admin *net.TCPListener, secure bool) error {
+func announceProxy(a *cliapp.App, l *listeners, secure bool) error {
 	scheme := "http://"
 	if secure {
 		scheme = "https://"
 	}
-	addresses := map[string]string{"listen": public.Addr().String()}
-	lines := []string{"listening on " + scheme + public.Addr().String()}
-	if admin != nil {
-		addresses["metrics_listen"] = admin.Addr().String()
-		lines = append(lines, "metrics on http://"+admin.Addr().String()+"/metrics")
+	addresses := map[string]string{"listen": l.public.Addr().String()}
+	lines := []string{"listening on " + scheme + l.public.Addr().String()}
+	if l.admin != nil {
+		addresses["metrics_listen"] = l.admin.Addr().String()
+		lines = append(lines, "metrics on http://"+l.admin.Addr().String()+"/metrics")
+	}
+	if l.redirect != nil {
+		addresses["redirect_listen"] = l.redirect.Addr().String()
+		lines = append(lines, "redirecting from http://"+l.redirect.Addr().String())
 	}
 	return a.PrintResult(addresses, lines...)
 }

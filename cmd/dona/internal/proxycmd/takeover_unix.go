@@ -16,8 +16,14 @@ import (
 )
 
 // A takeover has two messages on the Unix socket. The running proxy sends its listeners
-// (public, takeover, then admin if any), and its successor replies with one byte when it can
-// route. Both then hold the same kernel sockets, so no queued connection is lost.
+// (public, takeover, then admin and redirect if any), and its successor replies with one byte when
+// it can route. Both then hold the same kernel sockets, so no queued connection is lost.
+
+// The byte that accompanies the listeners.
+const (
+	withoutRedirect byte = 1
+	withRedirect    byte = 2
+)
 
 // inherit receives the listeners of the proxy that serves path, if there is one.
 func (l *listeners) inherit(path string, timeout time.Duration) (err error) {
@@ -28,14 +34,20 @@ func (l *listeners) inherit(path string, timeout time.Duration) (err error) {
 		return cliapp.Configf("--takeover-socket: %v", err)
 	}
 	_ = l.predecessor.SetReadDeadline(time.Now().Add(timeout))
-	control := make([]byte, syscall.CmsgSpace(3*4))
-	_, n, _, _, err := l.predecessor.ReadMsgUnix(make([]byte, 1), control)
+	layout, control := make([]byte, 1), make([]byte, syscall.CmsgSpace(4*4))
+	_, n, _, _, err := l.predecessor.ReadMsgUnix(layout, control)
 	var fds []int
 	if messages, _ := syscall.ParseSocketControlMessage(control[:max(n, 0)]); len(messages) == 1 {
 		fds, err = syscall.ParseUnixRights(&messages[0])
 	}
 	for i, fd := range fds {
-		err = cmp.Or(err, l.adopt(fd, i == 2))
+		slot := &l.public
+		if layout[0] == withRedirect && i == len(fds)-1 {
+			slot = &l.redirect
+		} else if i == 2 {
+			slot = &l.admin
+		}
+		err = cmp.Or(err, l.adopt(fd, slot, ""))
 	}
 	if l.public == nil || l.takeover == nil || err != nil {
 		return cliapp.Failf("FAILED", "--takeover-socket: no listeners received from %s: %v", path, cmp.Or(err, errors.New("unexpected response")))
@@ -80,6 +92,10 @@ func (l *listeners) offer(conn *net.UnixConn) error {
 	if l.admin != nil {
 		sockets = append(sockets, l.admin)
 	}
+	layout := withoutRedirect
+	if l.redirect != nil {
+		layout, sockets = withRedirect, append(sockets, l.redirect)
+	}
 	var fds []int
 	for _, socket := range sockets {
 		raw, err := socket.SyscallConn() // File().Fd() would make the shared socket blocking
@@ -90,7 +106,7 @@ func (l *listeners) offer(conn *net.UnixConn) error {
 			return err
 		}
 	}
-	_, _, err := conn.WriteMsgUnix([]byte{1}, syscall.UnixRights(fds...), nil)
+	_, _, err := conn.WriteMsgUnix([]byte{layout}, syscall.UnixRights(fds...), nil)
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
