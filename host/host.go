@@ -55,6 +55,7 @@ type Host struct {
 	waitReason atomic.Pointer[string] // why the host is on standby; nil if it is not
 	stopping   chan struct{}          // closed when shutdown begins
 	fatal      chan error             // receives if the store closes itself
+	started    func()                 // see OnStarted
 }
 
 // New opens the store and creates the components; nothing is served before Run. An error
@@ -63,7 +64,7 @@ type Host struct {
 func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 	h := &Host{
 		config: c, log: log, metrics: prometheus.NewRegistry(), health: health.NewServer(),
-		stopping: make(chan struct{}), fatal: make(chan error, 1),
+		stopping: make(chan struct{}), fatal: make(chan error, 1), started: func() {},
 	}
 	h.health.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING)
 	onError := func(undo func()) {

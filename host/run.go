@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"google.golang.org/grpc/health/grpc_health_v1"
 
@@ -12,6 +13,10 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
 )
+
+// OnStarted sets a function that Run calls once, when the host serves or begins to wait for
+// an unavailable store. Call it before Run.
+func (h *Host) OnStarted(f func()) { h.started = sync.OnceFunc(f) }
 
 // Run serves until ctx ends, then drains and stops within 5 s. It returns nil after a
 // requested stop. An error that wraps store.ErrRefused means that the store failed a
@@ -28,6 +33,7 @@ func (h *Host) Run(ctx context.Context) error {
 		return err
 	}
 	if h.waitReason.Load() != nil {
+		h.started()
 		if ready, err := h.standby(ctx); err != nil || !ready {
 			return err
 		}
@@ -70,6 +76,7 @@ func (h *Host) Run(ctx context.Context) error {
 	}
 	h.health.SetServingStatus("", grpc_health_v1.HealthCheckResponse_SERVING)
 	h.log.Info("serving", "grpc", h.grpcListener.Addr().String(), "http", h.httpListener.Addr().String())
+	h.started()
 
 	select {
 	case <-ctx.Done():

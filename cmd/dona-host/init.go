@@ -195,6 +195,12 @@ Renew the identity with dona svid renew. If it expires, run this on the host's m
 		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir), o.Expires.UTC().Format(time.RFC3339),
 		exportAddress("DONA_HOST", settings.config.GRPCListen, config.Defaults().GRPCListen)+
 			exportAddress("DONA_BOOTSTRAP", settings.config.BootstrapListen, config.Defaults().BootstrapListen))
+	if settings.join != "" {
+		_, _ = fmt.Fprint(stdout, `
+If the cluster uses cluster plugins, also copy their public signing keys to this host, and
+set plugins.signing_keys_file before you start it. See docs/cluster-plugins.md.
+`)
+	}
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
+	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 	"github.com/dodona-project/dodona/host"
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
@@ -88,6 +89,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	signal.Notify(hangups, syscall.SIGHUP)
 	h, err := host.New(cfg, log)
 	if err == nil {
+		h.OnStarted(sdnotify.Ready)
 		h.SetConfigLoader(func() (*config.Config, error) { return config.Load(file, environ, given) })
 		go func() {
 			for range hangups {

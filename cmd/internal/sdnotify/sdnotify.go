@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
+	"strings"
 	"time"
 )
 
-// Variable is the environment variable in which systemd names its socket.
-const Variable = "NOTIFY_SOCKET"
+// variable is the environment variable in which systemd names its socket.
+const variable = "NOTIFY_SOCKET"
 
 // sendTimeout limits the wait for space in the socket's queue.
 const sendTimeout = 10 * time.Second
@@ -18,11 +20,21 @@ const sendTimeout = 10 * time.Second
 // the report, and may be called more than once. A failure is written to standard error,
 // which is the unit's log.
 func Ready() {
-	if path := os.Getenv(Variable); path != "" {
+	if path := os.Getenv(variable); path != "" {
 		if err := send(path, "READY=1"); err != nil {
 			_, _ = fmt.Fprintln(os.Stderr, "cannot report readiness to systemd:", err)
 		}
 	}
+}
+
+// ChildEnviron returns the environment for a child process. It omits systemd's socket, so that
+// a server such as gunicorn cannot report readiness before it is registered. A unit with a
+// watchdog keeps the socket, because only the child sends the keep-alive messages.
+func ChildEnviron() []string {
+	if os.Getenv("WATCHDOG_USEC") != "" {
+		return os.Environ()
+	}
+	return slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, variable+"=") })
 }
 
 func send(path, message string) error {

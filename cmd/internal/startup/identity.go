@@ -11,11 +11,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/cmd/internal/tokenfile"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // Identity is the identity of a running gateway or checker. The zero value has none.
@@ -49,10 +49,7 @@ func (c *ControlPlane) Open(hosts string, log *slog.Logger) (Identity, error) {
 		}
 	}
 	if c.tokenFile != "" {
-		config.Token = func(context.Context) (string, error) {
-			token, err := textfile.Read(c.tokenFile)
-			return textfile.Trim(string(token)), err
-		}
+		config.Token = func(context.Context) (string, error) { return tokenfile.Read(c.tokenFile) }
 	}
 	rotating, err := identity.NewRotating(context.Background(), config)
 	if err != nil {

@@ -26,6 +26,10 @@ const (
 	statusInterval    = 100 * time.Millisecond
 	deregisterTimeout = 2 * time.Second
 
+	// readyWithoutHost is how long a healthy application waits for a host before it counts as
+	// ready. During an outage, callers find it through their last configuration.
+	readyWithoutHost = 10 * time.Second
+
 	// signalSkew is how long a stop signal may trail the command's exit. Some service
 	// managers signal both processes together, and that is not a crash.
 	signalSkew = 25 * time.Millisecond
@@ -46,6 +50,10 @@ type Config struct {
 	Reload       <-chan os.Signal // forwarded to Command; nil without one
 	Log          *slog.Logger
 
+	// Ready is called once, when the application is healthy and either a host has accepted it
+	// or none has done so for readyWithoutHost. Optional.
+	Ready func()
+
 	// Relocate is polled for a new address of the application. Optional.
 	Relocate func(context.Context) (_ dona.OwnEndpoint, _ Health, moved bool)
 }
@@ -65,6 +73,7 @@ type supervisor struct {
 	registration *dona.Registration // nil until the first passing health check
 	starting     *dona.Registration // reports a slow start until then; nil otherwise
 	served       bool               // a host has accepted a registration
+	healthySince time.Time          // zero while the health check fails
 }
 
 // Run returns after a stop signal, the end of ctx, the command's exit, or a permanent rejection
@@ -164,7 +173,18 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 			if err := s.registration.Problem(); !s.served && permanent(err) {
 				return false, err
 			}
+			s.reportReady()
 		}
+	}
+}
+
+func (s *supervisor) reportReady() {
+	if s.Ready == nil || s.healthySince.IsZero() {
+		return
+	}
+	if s.served || time.Since(s.healthySince) >= readyWithoutHost {
+		s.Ready()
+		s.Ready = nil
 	}
 }
 
@@ -182,7 +202,9 @@ func permanent(err error) bool {
 // setHealth registers on first use, so a crash during startup is also reported.
 func (s *supervisor) setHealth(ctx context.Context, change healthChange) (err error) {
 	r, e := &s.registration, s.Endpoint
+	s.healthySince = time.Now()
 	if change.cause != nil {
+		s.healthySince = time.Time{}
 		e.Failed, e.Failure = !change.starting, change.cause.Error()
 	}
 	if change.starting {

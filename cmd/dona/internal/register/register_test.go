@@ -3,6 +3,8 @@ package register
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -23,4 +25,27 @@ func TestOnlyLastingRejectionsStopTheApplication(t *testing.T) {
 			t.Errorf("%s: permanent is %t", c.message, got)
 		}
 	}
+}
+
+func TestReadiness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for name, c := range map[string]struct {
+			s    supervisor
+			want int
+		}{
+			"starting":                 {supervisor{}, 0},
+			"registered but unhealthy": {supervisor{served: true}, 0},
+			"waiting for a host":       {supervisor{healthySince: time.Now()}, 0},
+			"registered":               {supervisor{healthySince: time.Now(), served: true}, 1},
+			"hosts are down":           {supervisor{healthySince: time.Now().Add(-readyWithoutHost)}, 1},
+		} {
+			reports := 0
+			c.s.Ready = func() { reports++ }
+			c.s.reportReady()
+			c.s.reportReady()
+			if reports != c.want {
+				t.Errorf("%s: got %d reports, want %d", name, reports, c.want)
+			}
+		}
+	})
 }

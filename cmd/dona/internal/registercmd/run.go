@@ -15,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/register"
+	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 )
 
 // crashTimeout is as long as dona rollout watch waits for a host.
@@ -86,7 +87,8 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 				o.reportMissingCommand(cmd.Context(), a, err)
 				return err
 			}
-			o.Command.Env, o.CrashTimeout = append(os.Environ(), "PORT="+port), crashTimeout
+			o.Command.Env, o.CrashTimeout = append(sdnotify.ChildEnviron(), "PORT="+port), crashTimeout
+			o.Ready = sdnotify.Ready
 			return o.run(cmd.Context(), a)
 		},
 	}
@@ -147,6 +149,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 		return err
 	case verdict.Exit == cliapp.ExitOK:
 		w.Log.Info(verdict.Message)
+		sdnotify.Ready() // systemd treats any exit before this as a failed start
 		return nil
 	}
 	return verdict

@@ -18,10 +18,10 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/internal/delay"
+	"github.com/dodona-project/dodona/cmd/internal/tokenfile"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
 // TokenFlags specify a bootstrap token and the listeners that accept it.
@@ -66,18 +66,17 @@ func (f *TokenFlags) Source(a *cliapp.App) (token func(context.Context) (string,
 		return nil, "", cliapp.Usagef("--token and --token-file are mutually exclusive")
 	case f.file != "":
 		return func(context.Context) (string, error) {
-			raw, err := textfile.Read(f.file)
+			token, err := tokenfile.Read(f.file)
 			if err != nil {
 				return "", cliapp.Configf("--token-file %v", err)
 			}
-			token := textfile.Trim(string(raw))
 			if token == "" {
 				return "", cliapp.Configf("--token-file %s is empty", f.file)
 			}
 			return token, nil
 		}, bootstrap, nil
 	case text != "":
-		return func(context.Context) (string, error) { return text, nil }, bootstrap, nil
+		return func(context.Context) (string, error) { return tokenfile.Parse(text), nil }, bootstrap, nil
 	}
 	return nil, bootstrap, nil
 }
