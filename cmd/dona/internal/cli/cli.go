@@ -37,6 +37,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/releasecmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/rolloutcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/servicecmd"
+	"github.com/dodona-project/dodona/cmd/dona/internal/setupcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/storecmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/svidcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/tokencmd"
@@ -76,7 +77,7 @@ func run(ctx context.Context, a *cliapp.App, args []string) int {
 func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root := cliapp.Group("dona", "Operate a Dodona host: deployments, canary rollouts, flags, policy, status",
 		attestcmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
-		registercmd.RunCommand(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
+		registercmd.RunCommand(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),
 		rolloutcmd.Commands(a), servicecmd.Commands(a), tokencmd.Commands(a))...)

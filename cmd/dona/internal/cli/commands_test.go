@@ -54,6 +54,7 @@ func leaves(t *testing.T) map[string]*cobra.Command {
 
 // requiredFlags are the flags that each command requires.
 var requiredFlags = map[string]string{
+	"setup":             "--domain not_a_domain",
 	"segment set":       "--no-match",
 	"rollout start":     "--canary v2 --stable v1",
 	"apply":             "-f -",
@@ -87,7 +88,7 @@ var withoutHost = map[string]int{
 	"plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
 	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,
-	"proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "pool check": cliapp.ExitConfig, "xds bootstrap": cliapp.ExitUsage,
+	"setup": cliapp.ExitUsage, "proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "pool check": cliapp.ExitConfig, "xds bootstrap": cliapp.ExitUsage,
 }
 
 // TestEveryCommandAnswersInJSON: with --json each command has one JSON value on

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"os"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
@@ -79,6 +81,9 @@ func resolvesLocally(name string) bool {
 // releases the identity.
 func (a *App) Credentials() (creds credentials.TransportCredentials, done func(), err error) {
 	id, _, err := a.OpenIdentity(svidfile.Options{})
+	if id == nil && err == nil {
+		id, err = a.localOperator()
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -86,6 +91,23 @@ func (a *App) Credentials() (creds credentials.TransportCredentials, done func()
 		done = func() { _ = id.Close() }
 	}
 	return TransportCredentials(id), done, nil
+}
+
+// localOperator returns the identity that dona setup has prepared for this machine's host. It
+// returns nil if there is none, or if the user has chosen a host.
+func (a *App) localOperator() (IdentitySource, error) {
+	target, _ := os.Readlink(setup.OperatorLink) // empty without the link
+	if target == "" || a.Host != "" || a.Getenv("DONA_HOST") != "" {
+		return nil, nil
+	}
+	source, err := svidfile.Open(setup.OperatorLink, svidfile.Options{})
+	switch {
+	case err == nil:
+		return source, nil
+	case os.Geteuid() != 0:
+		return nil, Configf("only root can use the identity in %s; run the command with sudo, or set --identity or DONA_API_TOKEN", setup.OperatorLink)
+	}
+	return nil, Configf("%v; renew the identity with: systemctl start dona-operator", err)
 }
 
 // TransportCredentials returns mTLS credentials, or plaintext ones if id is nil.

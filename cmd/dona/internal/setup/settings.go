@@ -1,0 +1,141 @@
+package setup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/mail"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/dodona-project/dodona/host/limits"
+)
+
+// Settings describe a machine. They are saved, so a later run needs only those that change.
+type Settings struct {
+	Service   string   `json:"service"`
+	Command   []string `json:"command,omitempty"`
+	Health    string   `json:"health,omitempty"`
+	Domains   []string `json:"domains,omitempty"` // as autotls.Domain returns them
+	Listen    string   `json:"listen,omitempty"`  // plain HTTP, instead of Domains
+	ACMEURL   string   `json:"acme_url,omitempty"`
+	ACMEEmail string   `json:"acme_email,omitempty"`
+	Advertise string   `json:"advertise,omitempty"` // at which other machines reach this one's host
+	Remote    string   `json:"remote,omitempty"`    // the Advertise of the machine that this one joined
+}
+
+// Joined reports whether the machine uses the host and the proxy of another.
+func (s Settings) Joined() bool { return s.Remote != "" }
+
+func (s Settings) hostAddress(port string) string {
+	return net.JoinHostPort(cmp.Or(s.Remote, "127.0.0.1"), port)
+}
+
+// A Request is one command line. Empty settings keep their saved values.
+type Request struct {
+	Settings
+	Join   *Invitation
+	Invite bool
+	Start  string // a variant
+}
+
+// ErrIncomplete means that a machine's first request does not specify what to set up.
+var ErrIncomplete = errors.New("specify --domain for an HTTPS site, --listen to run behind another web server, or --join")
+
+var (
+	userName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,30}$`)
+	dnsName  = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+)
+
+// Validate checks the syntax of the request, except for its domains.
+func (r Request) Validate() error {
+	switch {
+	case r.Join != nil && (len(r.Domains) > 0 || r.Listen+r.ACMEURL+r.ACMEEmail+r.Advertise != "" || r.Invite):
+		return errors.New("--join can be combined only with --start, --health and a command")
+	case r.Join != nil && r.Join.Service != r.Service:
+		return fmt.Errorf("the invitation is for the service %s, not %s", r.Join.Service, r.Service)
+	}
+	if err := limits.OptionalName(r.Start); err != nil {
+		return fmt.Errorf("--start %w", err)
+	}
+	return r.validate()
+}
+
+func (s Settings) validate() error {
+	if !userName.MatchString(s.Service) || s.Service == "dona" || s.Service == "clients" || strings.HasPrefix(s.Service, "dona-") {
+		return fmt.Errorf("SERVICE also names a user and files, so it must start with a letter, have at most 31 characters, and not be clients, dona or dona-*, got %q", s.Service)
+	}
+	if s.Listen != "" && (len(s.Domains) > 0 || s.ACMEURL+s.ACMEEmail != "") {
+		return errors.New("--listen serves plain HTTP, and cannot be combined with --domain, --acme-url or --acme-email")
+	}
+	if address, err := netip.ParseAddrPort(s.Listen); s.Listen != "" && (err != nil || address.Port() == 0 || address.Addr().Zone() != "") {
+		return fmt.Errorf("--listen must be an IP address and port such as 127.0.0.1:8080, got %q", s.Listen)
+	}
+	if u, err := url.Parse(s.ACMEURL); s.ACMEURL != "" && (err != nil || u.Scheme != "https" || u.Host == "") {
+		return fmt.Errorf("--acme-url must be an https:// URL, got %q", s.ACMEURL)
+	}
+	if address, err := mail.ParseAddress(s.ACMEEmail); s.ACMEEmail != "" && (err != nil || address.Address != s.ACMEEmail) {
+		return fmt.Errorf("--acme-email must be an email address, got %q", s.ACMEEmail)
+	}
+	if _, err := url.ParseRequestURI(s.Health); s.Health != "" && (err != nil || s.Health[0] != '/') {
+		return fmt.Errorf("--health must be a path such as /up, got %q", s.Health)
+	}
+	if s.Advertise != "" && !routable(s.Advertise) {
+		return fmt.Errorf("--advertise must be an IP address or a DNS name with a dot that other machines can reach, without a port, got %q", s.Advertise)
+	}
+	for _, word := range slices.Concat(s.Command, []string{s.Health, s.ACMEURL}) {
+		if strings.ContainsFunc(word, unicode.IsControl) || !utf8.ValidString(word) {
+			return fmt.Errorf("%q contains a control character or invalid UTF-8", word)
+		}
+	}
+	return nil
+}
+
+func routable(name string) bool {
+	return dnsName.MatchString(name) || net.ParseIP(name).IsGlobalUnicast()
+}
+
+// resolve completes the request with the saved settings, the invitation and the defaults.
+func (r Request) resolve(saved Settings) (Settings, error) {
+	s := r.Settings
+	if saved.Service != "" && saved.Service != s.Service {
+		return s, fmt.Errorf("this machine is set up for the service %s, and dona setup manages only one; see docs/run.md to add another", saved.Service)
+	}
+	if r.Join != nil {
+		if saved.Service != "" && !saved.Joined() {
+			return s, errors.New("this machine runs its own host; use --join on the new machine")
+		}
+		if saved.Service == "" {
+			saved.Command, saved.Health = r.Join.Command, r.Join.Health
+		}
+		saved.Remote = r.Join.Remote
+	}
+	s.Health, s.Advertise, s.Remote = cmp.Or(s.Health, saved.Health), cmp.Or(s.Advertise, saved.Advertise), saved.Remote
+	if len(s.Command) == 0 {
+		s.Command = saved.Command
+	}
+	if len(s.Command) == 0 {
+		s.Command = []string{"./start"}
+	}
+	if len(s.Domains) == 0 && s.Listen == "" {
+		s.Domains, s.Listen = saved.Domains, saved.Listen
+	}
+	if len(s.Domains) > 0 {
+		s.ACMEURL, s.ACMEEmail = cmp.Or(s.ACMEURL, saved.ACMEURL), cmp.Or(s.ACMEEmail, saved.ACMEEmail)
+	}
+	switch hasProxy := len(s.Domains) > 0 || s.Listen != ""; {
+	case s.Joined() && (hasProxy || s.Advertise+s.ACMEURL+s.ACMEEmail != "" || r.Invite):
+		return s, fmt.Errorf("the host and the proxy run on %s; run this command there", s.Remote)
+	case !s.Joined() && !hasProxy:
+		return s, ErrIncomplete
+	case r.Invite && s.Advertise == "":
+		return s, errors.New("--invite requires --advertise with the address at which the new machine reaches this one")
+	}
+	return s, s.validate()
+}
