@@ -18,7 +18,7 @@ export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin:$(CURDIR)/$(CACHE)
 export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) check_http protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
+TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server
 
 # Most tests wait on timers or other processes, so run more of them than a small
@@ -158,6 +158,12 @@ test-dist: ## install and run the packages and the image; requires root on Debia
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
 	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
+
+.PHONY: test-setup
+test-setup: ## follow docs/website.md with the deb, systemd and a test CA; requires root on Debian
+	@.ci/install curl dbus-daemon git gunicorn ip openssl pebble setpriv systemd-analyze
+	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
+	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
