@@ -88,6 +88,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	next.seal()
 	if next.watched != nil {
 		next.watched.Config.CookieKey = next.Config.CookieKey
+		next.watched.Config.UpstreamTimeoutMs = next.Config.UpstreamTimeoutMs
 		next.watched.seal()
 	}
 	return next, nil
@@ -176,7 +177,7 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	if err != nil {
 		return err
 	}
-	config.Residency = policy.Residency
+	config.Residency, config.UpstreamTimeoutMs = policy.Residency, policy.UpstreamTimeoutMs
 	plan, err := p.Plan(tx, service)
 	if err != nil {
 		return err
@@ -255,7 +256,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 		Unchanged: &donav1.ConfigSnapshot{
 			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
-			LastResort: config.LastResort, CookieKey: config.CookieKey,
+			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs,
 		},
 	}, nil
 }

@@ -242,10 +242,11 @@ const maxVersionBytes = 11
 
 const cookieKeyBytes = 26 // of base32: 130 bits
 
-// frameBytes is what a snapshot without any item takes: service, version, cookie key, checksum
-// and form.
+// frameBytes is what a snapshot without any item takes: service, version, cookie key, checksum,
+// form and upstream timeout.
 func frameBytes(service string) int {
-	return 2 + len(service) + maxVersionBytes + 2 + digest.Size + 2 + 3 + cookieKeyBytes
+	const timeoutBytes = 6
+	return 2 + len(service) + maxVersionBytes + 2 + digest.Size + 2 + 3 + cookieKeyBytes + timeoutBytes
 }
 
 // itemBytes is what an item adds to the encoded snapshot; nothing when it is nil.

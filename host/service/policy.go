@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 )
 
 // DefaultStrategy is the strategy plugin of a service whose policy names none.
@@ -148,6 +149,9 @@ func checkPolicy(req *donav1.SetServicePolicyRequest) error {
 	if err := checkReporters(req); err != nil {
 		return err
 	}
+	if ms, most := int64(req.GetUpstreamTimeoutMs()), upstreamtimeout.Max.Milliseconds(); ms > most {
+		return refusal.Field("upstream_timeout_ms", "must be at most %d, got %d", most, ms)
+	}
 	if req.ClearResidency && req.Residency != nil {
 		return refusal.Field("clear_residency", "cannot be combined with residency")
 	}
@@ -209,6 +213,9 @@ func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
 	if req.ClearReporters || len(req.Reporters) > 0 {
 		policy.Reporters = slices.Compact(slices.Sorted(slices.Values(req.Reporters)))
 	}
+	if req.UpstreamTimeoutMs != nil {
+		policy.UpstreamTimeoutMs = *req.UpstreamTimeoutMs
+	}
 	if req.LastResort != nil {
 		policy.LastResortDisabled = !*req.LastResort
 	}
@@ -268,6 +275,9 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	if old.HoldNewVariants != next.HoldNewVariants {
 		parts = append(parts, "hold_new_variants")
+	}
+	if old.UpstreamTimeoutMs != next.UpstreamTimeoutMs {
+		parts = append(parts, "upstream_timeout")
 	}
 	slices.SortFunc(parts, strings.Compare)
 	return parts

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 )
 
 func templateKey(service string) string { return "svc/" + service + "/template" }
@@ -82,7 +83,11 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string) error 
 	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
 		return err
 	}
-	if err := store.Save(tx, policyKey(service), &statev1.Policy{Policy: &donav1.ServicePolicy{HoldNewVariants: true}}); err != nil {
+	policy := &donav1.ServicePolicy{HoldNewVariants: true}
+	if comparison.Selected(template) { // otherwise an older host would reject the service's export
+		policy.UpstreamTimeoutMs = uint32(upstreamtimeout.Initial.Milliseconds())
+	}
+	if err := store.Save(tx, policyKey(service), &statev1.Policy{Policy: policy}); err != nil {
 		return err
 	}
 	if err := p.touch(tx, service, change{configured: true}); err != nil {

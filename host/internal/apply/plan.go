@@ -57,6 +57,8 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	desired := *p.resolveFlags()
 	p.rollout = p.resolveGate()
 	desired.rollout = p.rollout
+	// The host sets this for new services, so a file that omits it has not drifted.
+	desired.upstreamTimeoutMs = cmp.Or(desired.upstreamTimeoutMs, stored.upstreamTimeoutMs)
 	p.compare(stored, &desired)
 	if err := p.checkSteps(ctx); err != nil {
 		return nil, err

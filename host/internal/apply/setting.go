@@ -106,6 +106,9 @@ func (s *spec) policySettings() settings {
 	if s.lastResort != nil {
 		add("last_resort", boolean(s.lastResort), &request{LastResort: s.lastResort}, &request{LastResort: new(true)})
 	}
+	if ms := s.upstreamTimeoutMs; ms != nil {
+		add("upstream_timeout", timeoutCodec(ms), &request{UpstreamTimeoutMs: ms}, &request{UpstreamTimeoutMs: new(uint32(0))})
+	}
 	if r := s.reporters; r != nil {
 		add("reporters", reportersCodec(r), &request{Reporters: *r, ClearReporters: len(*r) == 0}, &request{ClearReporters: true})
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 	"google.golang.org/protobuf/proto"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
@@ -25,6 +27,7 @@ type spec struct {
 	hold, auditPerBatch *bool
 	reporters           *[]string
 	lastResort          *bool
+	upstreamTimeoutMs   *uint32
 	segments, flags     map[string]*flag
 	ingress             []*donav1.Ingress
 	sharing             *donav1.SharedService
@@ -65,6 +68,7 @@ func (s *spec) codec() codec {
 			{"probe", optional(&s.probe, pluginCodec), "Health check plugin, or none."},
 			{"hold_new_variants", optional(&s.hold, boolean), "Give new variants no traffic until a rollout or flag selects them. Default: true if the file has a rollout template."},
 			{"last_resort", optional(&s.lastResort, boolean), "Use other variants and unhealthy or silent endpoints when a request has no eligible endpoint. Default: true."},
+			{"upstream_timeout", optional(&s.upstreamTimeoutMs, timeoutCodec), "How long dona proxy waits for an endpoint. If omitted, the stored value is kept, even with --prune."},
 			{"reporters", optional(&s.reporters, reportersCodec), "Caller services whose reports count toward rollouts. Default, or if empty: all."},
 			{"audit_per_batch", optional(&s.auditPerBatch, boolean), "Audit each client report instead of summaries. Requires the admin role."},
 		}), "Service policy."},
@@ -75,6 +79,8 @@ func (s *spec) codec() codec {
 		{"rollout", optional(&s.rollout, templateCodec), "Template for the rollouts that a change of variant starts."},
 	})
 }
+
+func timeoutCodec(ms *uint32) codec { return duration(ms, time.Millisecond, upstreamtimeout.Max) }
 
 func reportersCodec(p *[]string) codec { return set(p, limits.ConsumersPerService, limits.Service) }
 

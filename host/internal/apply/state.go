@@ -73,6 +73,9 @@ func (s *state) spec() *spec {
 	if p.LastResortDisabled {
 		out.lastResort = new(false)
 	}
+	if p.UpstreamTimeoutMs > 0 {
+		out.upstreamTimeoutMs = &p.UpstreamTimeoutMs
+	}
 	if len(p.Reporters) > 0 {
 		out.reporters = &p.Reporters
 	}

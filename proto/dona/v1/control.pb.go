@@ -1459,9 +1459,12 @@ type ConfigSnapshot struct {
 	LastResort *LastResort `protobuf:"bytes,15,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
 	// A random key of the service, with which proxies sign sticky cookies. Outside checksum
 	// format 1, and safe to ignore. Absent = keep the current value. GetStatus omits it.
-	CookieKey     []byte `protobuf:"bytes,16,opt,name=cookie_key,json=cookieKey,proto3" json:"cookie_key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CookieKey []byte `protobuf:"bytes,16,opt,name=cookie_key,json=cookieKey,proto3" json:"cookie_key,omitempty"`
+	// ServicePolicy.upstream_timeout_ms. Outside checksum format 1, and safe to ignore. In a frame
+	// of any form it replaces the client's current value.
+	UpstreamTimeoutMs uint32 `protobuf:"varint,17,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ConfigSnapshot) Reset() {
@@ -1604,6 +1607,13 @@ func (x *ConfigSnapshot) GetCookieKey() []byte {
 		return x.CookieKey
 	}
 	return nil
+}
+
+func (x *ConfigSnapshot) GetUpstreamTimeoutMs() uint32 {
+	if x != nil {
+		return x.UpstreamTimeoutMs
+	}
+	return 0
 }
 
 // The variants and endpoints that may serve a request that has no eligible endpoint.
@@ -5483,21 +5493,22 @@ func (x *SetSharedServiceRequest) GetDelete() bool {
 
 // Absent or empty fields keep their values.
 type SetServicePolicyRequest struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Residency       *ResidencyPolicy       `protobuf:"bytes,2,opt,name=residency,proto3" json:"residency,omitempty"`
-	Strategy        string                 `protobuf:"bytes,3,opt,name=strategy,proto3" json:"strategy,omitempty"` // strategy plugin; "default" = back to the default
-	StrategyConfig  *structpb.Struct       `protobuf:"bytes,4,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
-	Probe           string                 `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
-	ProbeConfig     *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	ClearResidency  bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
-	HoldNewVariants *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"` // a new variant gets no traffic until a rollout, weight or flag selects it
-	AuditPerBatch   *bool                  `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`       // audit each client report separately instead of one summary per interval
-	LastResort      *bool                  `protobuf:"varint,10,opt,name=last_resort,json=lastResort,proto3,oneof" json:"last_resort,omitempty"`                 // false = fail a request that has no eligible or standby endpoint
-	Reporters       []string               `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                            // the caller services whose reports count toward rollouts; replaces the list
-	ClearReporters  bool                   `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`           // count the reports of all callers
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Service           string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Residency         *ResidencyPolicy       `protobuf:"bytes,2,opt,name=residency,proto3" json:"residency,omitempty"`
+	Strategy          string                 `protobuf:"bytes,3,opt,name=strategy,proto3" json:"strategy,omitempty"` // strategy plugin; "default" = back to the default
+	StrategyConfig    *structpb.Struct       `protobuf:"bytes,4,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
+	Probe             string                 `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
+	ProbeConfig       *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
+	ClearResidency    bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
+	HoldNewVariants   *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"`        // a new variant gets no traffic until a rollout, weight or flag selects it
+	AuditPerBatch     *bool                  `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`              // audit each client report separately instead of one summary per interval
+	LastResort        *bool                  `protobuf:"varint,10,opt,name=last_resort,json=lastResort,proto3,oneof" json:"last_resort,omitempty"`                        // false = fail a request that has no eligible or standby endpoint
+	Reporters         []string               `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                                   // the caller services whose reports count toward rollouts; replaces the list
+	ClearReporters    bool                   `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`                  // count the reports of all callers
+	UpstreamTimeoutMs *uint32                `protobuf:"varint,13,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3,oneof" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint, at most 24 h; 0 = the proxy's default
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SetServicePolicyRequest) Reset() {
@@ -5612,6 +5623,13 @@ func (x *SetServicePolicyRequest) GetClearReporters() bool {
 		return x.ClearReporters
 	}
 	return false
+}
+
+func (x *SetServicePolicyRequest) GetUpstreamTimeoutMs() uint32 {
+	if x != nil && x.UpstreamTimeoutMs != nil {
+		return *x.UpstreamTimeoutMs
+	}
+	return 0
 }
 
 type GetStatusRequest struct {
@@ -6356,7 +6374,8 @@ type ServicePolicy struct {
 	HoldNewVariants    bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"`
 	AuditPerBatch      bool                   `protobuf:"varint,7,opt,name=audit_per_batch,json=auditPerBatch,proto3" json:"audit_per_batch,omitempty"`
 	LastResortDisabled bool                   `protobuf:"varint,8,opt,name=last_resort_disabled,json=lastResortDisabled,proto3" json:"last_resort_disabled,omitempty"`
-	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"` // the caller services whose reports count toward rollouts; empty = all
+	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"`                                              // the caller services whose reports count toward rollouts; empty = all
+	UpstreamTimeoutMs  uint32                 `protobuf:"varint,10,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint; 0 = the proxy's default
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6452,6 +6471,13 @@ func (x *ServicePolicy) GetReporters() []string {
 		return x.Reporters
 	}
 	return nil
+}
+
+func (x *ServicePolicy) GetUpstreamTimeoutMs() uint32 {
+	if x != nil {
+		return x.UpstreamTimeoutMs
+	}
+	return 0
 }
 
 type ExposureCount struct {
@@ -7968,7 +7994,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\faccept_delta\x18\x05 \x01(\bR\vacceptDelta\x12%\n" +
 	"\x0ecaller_service\x18\x06 \x01(\tR\rcallerService\x12#\n" +
 	"\rcaller_region\x18\a \x01(\tR\fcallerRegion\x12#\n" +
-	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\x89\a\n" +
+	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xb9\a\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -7988,7 +8014,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vlast_resort\x18\x0f \x01(\v2\x13.dona.v1.LastResortR\n" +
 	"lastResort\x12\x1d\n" +
 	"\n" +
-	"cookie_key\x18\x10 \x01(\fR\tcookieKey\"O\n" +
+	"cookie_key\x18\x10 \x01(\fR\tcookieKey\x12.\n" +
+	"\x13upstream_timeout_ms\x18\x11 \x01(\rR\x11upstreamTimeoutMs\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -8484,7 +8511,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xc9\x04\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x96\x05\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -8499,10 +8526,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x01(\bH\x02R\n" +
 	"lastResort\x88\x01\x01\x12\x1c\n" +
 	"\treporters\x18\v \x03(\tR\treporters\x12'\n" +
-	"\x0fclear_reporters\x18\f \x01(\bR\x0eclearReportersB\x14\n" +
+	"\x0fclear_reporters\x18\f \x01(\bR\x0eclearReporters\x123\n" +
+	"\x13upstream_timeout_ms\x18\r \x01(\rH\x03R\x11upstreamTimeoutMs\x88\x01\x01B\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
 	"\x10_audit_per_batchB\x0e\n" +
-	"\f_last_resort\",\n" +
+	"\f_last_resortB\x16\n" +
+	"\x14_upstream_timeout_ms\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"\xab\a\n" +
 	"\vStatusReply\x12/\n" +
@@ -8581,7 +8610,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\x9b\x03\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xcb\x03\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
@@ -8591,7 +8620,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11hold_new_variants\x18\x06 \x01(\bR\x0fholdNewVariants\x12&\n" +
 	"\x0faudit_per_batch\x18\a \x01(\bR\rauditPerBatch\x120\n" +
 	"\x14last_resort_disabled\x18\b \x01(\bR\x12lastResortDisabled\x12\x1c\n" +
-	"\treporters\x18\t \x03(\tR\treporters\"\xa3\x01\n" +
+	"\treporters\x18\t \x03(\tR\treporters\x12.\n" +
+	"\x13upstream_timeout_ms\x18\n" +
+	" \x01(\rR\x11upstreamTimeoutMs\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +

@@ -248,6 +248,9 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	if reporters := p.GetReporters(); len(reporters) > 0 {
 		out = append(out, line("reporters", Clean(strings.Join(reporters, ", "))))
 	}
+	if ms := p.GetUpstreamTimeoutMs(); ms > 0 {
+		out = append(out, line("timeout", fmt.Sprintf("dona proxy waits %gs for an endpoint", float64(ms)/1000)))
+	}
 	if p.GetLastResortDisabled() {
 		out = append(out, line("fallback", "last-resort routing is off"))
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -13,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -28,6 +30,7 @@ type policyFlags struct {
 	probe, probeConfig       string
 	clear, hold              bool
 	perBatch, lastResort     bool
+	upstreamTimeout          time.Duration
 }
 
 func policySetCommand(a *cliapp.App) *cobra.Command {
@@ -44,6 +47,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --probe none
   dona policy set checkout --hold-new-variants
   dona policy set checkout --last-resort=false
+  dona policy set checkout --upstream-timeout 60s
   dona policy set checkout --reporter edge,shop
   dona policy set checkout --clear-residency`,
 		Args: cliapp.Args("SERVICE"),
@@ -79,6 +83,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
 	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
 	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")
+	fl.DurationVar(&f.upstreamTimeout, "upstream-timeout", 0, "how long dona proxy waits for an endpoint before responding 504; 0 = the proxy's default")
 	fl.StringVar(&f.strategy, "strategy", "", "strategy plugin, or default")
 	fl.StringVar(&f.strategyConfig, "strategy-config", "", "plugin configuration: JSON or @FILE")
 	fl.StringVar(&f.probe, "probe", "", "probe plugin for the endpoints, or none")
@@ -97,6 +102,11 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
 		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
 	}
+	if d := f.upstreamTimeout; d < 0 || d > upstreamtimeout.Max || d%time.Millisecond != 0 {
+		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", upstreamtimeout.Max, d)
+	} else if flags.Changed("upstream-timeout") {
+		request.UpstreamTimeoutMs = new(uint32(d.Milliseconds()))
+	}
 	if request.ClearReporters = slices.Contains(f.reporters, "*"); !request.ClearReporters {
 		request.Reporters = f.reporters
 	}
@@ -108,7 +118,8 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 	switch {
 	case f.clear && len(f.regions) > 0:
 		return nil, cliapp.Usagef("--clear-residency cannot be combined with --region")
-	case len(f.regions)+len(f.reporters) == 0 && !f.clear && cmp.Or(request.AuditPerBatch, request.LastResort, request.HoldNewVariants) == nil && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+	case len(f.regions)+len(f.reporters) == 0 && !f.clear && request.UpstreamTimeoutMs == nil &&
+		cmp.Or(request.AuditPerBatch, request.LastResort, request.HoldNewVariants) == nil && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
 		return nil, cliapp.Usagef("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {
@@ -164,6 +175,7 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 	var ignored []string
 	for flag, missing := range map[string]bool{
 		"--last-resort":       applied.LastResort != nil && !applied.GetLastResort() && !policy.GetLastResortDisabled(),
+		"--upstream-timeout":  applied.GetUpstreamTimeoutMs() > 0 && policy.GetUpstreamTimeoutMs() == 0,
 		"--reporter":          len(applied.GetReporters()) > 0 && len(policy.GetReporters()) == 0,
 		"--hold-new-variants": applied.GetHoldNewVariants() && !policy.GetHoldNewVariants(),
 		"--audit-per-batch":   applied.GetAuditPerBatch() && !policy.GetAuditPerBatch(),

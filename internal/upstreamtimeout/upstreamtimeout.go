@@ -1,0 +1,12 @@
+// Package upstreamtimeout defines the values of a service's upstream timeout that the host and
+// the CLI share.
+package upstreamtimeout
+
+import "time"
+
+const (
+	// Initial is set for the services that dona run and dona-kube create. It outlasts common long polls.
+	Initial = time.Minute
+	// Max is the longest valid setting.
+	Max = 24 * time.Hour
+)
