@@ -47,6 +47,7 @@ func (s *Service) useStale() { s.routeBy(&state{program: s.held.program, stale: 
 func (s *Service) routeBy(normal *state) {
 	config := s.held.snapshot.Config()
 	normal.silent = silentIDs(config)
+	s.ingress.Store(newIngressSettings(config, normal.program))
 	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {

@@ -1,5 +1,7 @@
 package dona
 
+import "time"
+
 // WithRandom replaces the random numbers of waits, so that tests need not wait.
 func WithRandom(f func() float64) Option { return func(o *options) { o.random = f } }
 
@@ -14,3 +16,6 @@ func CookieKey(s *Service) string {
 	}
 	return ""
 }
+
+// UpstreamTimeout returns the timeout that the service's snapshot sets.
+func UpstreamTimeout(s *Service) time.Duration { return s.ingress.Load().timeout }

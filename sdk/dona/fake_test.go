@@ -134,7 +134,7 @@ func (h *fakeHost) WatchConfig(req *donav1.WatchConfigRequest, stream grpc.Serve
 		h.mu.Unlock()
 		if f != nil && news {
 			if first && req.LastVersion == f.Version && string(req.LastChecksum) == string(f.Checksum) {
-				f = &donav1.ConfigSnapshot{Service: req.Service, Version: f.Version, Form: donav1.ConfigSnapshot_FORM_UNCHANGED}
+				f = &donav1.ConfigSnapshot{Service: req.Service, Version: f.Version, Form: donav1.ConfigSnapshot_FORM_UNCHANGED, UpstreamTimeoutMs: f.UpstreamTimeoutMs}
 			}
 			first = false
 			if err := stream.Send(f); err != nil {

@@ -1,6 +1,7 @@
 package dona
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -44,6 +45,8 @@ type hop struct {
 	inbound http.ResponseWriter       // set when proxying for an outside client
 	visit   *visit                    // set by sendSticky, which makes the first pick
 
+	serviceTimeout, noUploadTimeout bool // as in IngressConfig
+
 	// Results of send.
 	endpoint     Endpoint // of the last attempt
 	attempts     int
@@ -56,9 +59,14 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 	ctx, body := req.Context(), req.Body
 	a := newAttempt(h, req)
 	var err error
-	if a.pick, err = h.pick(ctx); err != nil {
+	if h.visit != nil {
+		a.pick = h.visit.next
+	} else if a.pick, err = h.pick(ctx); err != nil {
 		closeBody(body)
 		return nil, err
+	}
+	if h.serviceTimeout {
+		h.timeout = cmp.Or(h.service.ingress.Load().timeout, h.timeout)
 	}
 	h.tryStandby(req, &a.pick)
 	for refused := 0; ; {
@@ -82,21 +90,21 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 			}
 		}
 		h.request.Tried = append(slices.Clip(h.request.Tried), h.endpoint.ID) // the list is the caller's
-		from := a.pick.Decision
+		from, reached := a.pick.Decision, a.reached
 		a = newAttempt(h, req)
 		if a.pick, next = h.service.failover(ctx, h.request, from, h.attempts == maxAttempts-1); next != nil {
 			closeBody(body)
+			if reached && h.inbound != nil {
+				return nil, err // the client gets 502 for a bad response, not 503 for the lack of a second endpoint
+			}
 			return nil, errors.Join(err, next)
 		}
 	}
 }
 
 // pick decides, and waits briefly for the first snapshot of a service.
-func (h *hop) pick(ctx context.Context) (Pick, error) {
-	if h.visit != nil {
-		return h.visit.next, nil
-	}
-	pick, err := h.service.Pick(ctx, h.request)
+func (h *hop) pick(ctx context.Context) (pick Pick, err error) {
+	err = h.service.pickInto(ctx, &h.request, &pick, h.visit)
 	if !errors.Is(err, ErrNoData) {
 		return pick, err
 	}
@@ -105,7 +113,8 @@ func (h *hop) pick(ctx context.Context) (Pick, error) {
 	if err := h.service.Ready(ctx); err != nil {
 		return pick, err
 	}
-	return h.service.Pick(ctx, h.request)
+	err = h.service.pickInto(ctx, &h.request, &pick, h.visit)
+	return pick, err
 }
 
 // pickVariant picks an endpoint of the variant that matches, as [decide.Program.Revisit] does.
@@ -117,7 +126,7 @@ func (h *hop) pickVariant(ctx context.Context, fallback bool, matches func(varia
 	if res.Load == nil {
 		return pick, false
 	}
-	if !s.acquire(st, &h.request, &res) {
+	if !s.acquire(st, &h.request, &res, h.visit) {
 		return h.pickVariant(ctx, fallback, matches)
 	}
 	if res.View.Constrained() {

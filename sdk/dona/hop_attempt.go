@@ -35,6 +35,7 @@ type attempt struct {
 	upgraded     atomic.Bool
 	received     atomic.Bool // part of the response body has arrived
 	refused      bool        // the endpoint refused the connection
+	reached      bool        // the endpoint accepted the request, but sent no valid response
 	method       string      // the path of a gRPC or gRPC-Web request
 	grpc         bool        // the response is gRPC or gRPC-Web
 	web          *webFrames  // nil unless the response is gRPC-Web
@@ -77,6 +78,8 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	}
 	var op *net.OpError
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
+	// With TLS, other errors may come from the handshake.
+	a.reached = !unsent && (out.URL.Scheme != "https" || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "malformed"))
 	blameless := how == flight.Unreachable && (flight.Exhausted(err) || a.wrongProtocol(err, unsent))
 	if blameless {
 		a.pick.Cancel() // so that end reports nothing
@@ -111,6 +114,7 @@ func (a *attempt) wrongProtocol(err error, unsent bool) bool {
 func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	h, req, ctx := a.hop, a.req, a.req.Context()
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
+	a.call.NoUploadTimeout = h.noUploadTimeout
 	if h.timeout > 0 || h.service.calls.Grace > 0 {
 		a.call.Aborter = a
 		if _, ok := ctx.(cancelNotifier); ok && h.inbound != nil {

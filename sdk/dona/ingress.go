@@ -28,8 +28,10 @@ type IngressConfig struct {
 	// none. The ingress adds the rule's regions and the endpoints already tried.
 	Request func(*http.Request) Request
 	// Sticky issues a cookie that keeps a browser's pages and their assets on one
-	// variant. Its random unit applies to requests for which Request returns none.
+	// variant and one endpoint. Its random unit applies to requests for which Request returns none.
 	Sticky bool
+	// NoReplicaAffinity balances a sticky visitor's requests across the endpoints of its variant.
+	NoReplicaAffinity bool
 	// Transport calls the endpoints; nil = a direct transport that uses HTTP/2 for
 	// gRPC and HTTP/1.1 otherwise. It cannot be combined with TLS or HTTP2.
 	Transport http.RoundTripper
@@ -46,6 +48,10 @@ type IngressConfig struct {
 	Rewrite func(*httputil.ProxyRequest)
 	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
 	Timeout time.Duration
+	// ServiceTimeout replaces Timeout with the upstream timeout in a service's policy, if it has one.
+	ServiceTimeout bool
+	// NoUploadTimeout exempts pauses in a request body from Timeout. Set it if the server limits them.
+	NoUploadTimeout bool
 	// IdleTimeout closes idle HTTP/1.1 connections of the default transport; 0 = 90 s,
 	// negative = no reuse.
 	IdleTimeout time.Duration
@@ -135,6 +141,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	x := forwardings.Get().(*forwarding)
 	x.Context, x.result = r.Context(), result
 	x.hop.service, x.hop.timeout, x.hop.failure, x.hop.inbound = upstream.service, i.config.Timeout, i.config.Failure, w
+	x.hop.serviceTimeout, x.hop.noUploadTimeout = i.config.ServiceTimeout, i.config.NoUploadTimeout
 	if i.config.Request != nil {
 		x.hop.request = i.config.Request(r)
 	}
@@ -156,7 +163,7 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	if header := x.proxied.Out.Header; header["User-Agent"] == nil {
 		header["User-Agent"] = nil // stops net/http from adding its own
 	}
-	if err := x.send(upstream, i.config.Sticky); err != nil {
+	if err := x.send(upstream, &i.config); err != nil {
 		x.failed(w, x.proxied.Out, err)
 	} else if x.response.StatusCode == http.StatusSwitchingProtocols {
 		x.switchProtocols(w, i.errorLog)

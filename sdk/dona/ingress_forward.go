@@ -92,13 +92,13 @@ func (x *forwarding) inform(status int, header textproto.MIMEHeader) error {
 }
 
 // send forwards the outbound request and sets x.response.
-func (x *forwarding) send(upstream *ingressUpstream, sticky bool) (err error) {
+func (x *forwarding) send(upstream *ingressUpstream, config *IngressConfig) (err error) {
 	req, base := x.proxied.Out, upstream.http1
 	if len(req.Header["Upgrade"]) == 0 && (upstream.preferHTTP2 || ingress.IsGRPC(req)) {
 		base = upstream.http2
 	}
-	if sticky {
-		x.response, err = x.hop.sendSticky(base, req) //nolint:bodyclose // relay or switchProtocols closes it
+	if config.Sticky {
+		x.response, err = x.hop.sendSticky(base, req, !config.NoReplicaAffinity) //nolint:bodyclose // relay or switchProtocols closes it
 	} else {
 		x.response, err = x.hop.send(base, req) //nolint:bodyclose // the same
 	}
@@ -133,6 +133,11 @@ func (x *forwarding) relay(w http.ResponseWriter) {
 	resp, header := x.response, w.Header()
 	defer closeBody(resp.Body)
 	copyEndToEnd(header, resp.Header)
+	if resp.StatusCode == http.StatusNoContent {
+		delete(header, "Content-Length") // HTTP/2 clients reject a length without a body
+	} else if resp.StatusCode == http.StatusUpgradeRequired && x.proxied.In.ProtoMajor == 1 && len(resp.Header["Upgrade"]) > 0 {
+		header["Connection"], header["Upgrade"] = []string{"Upgrade"}, resp.Header["Upgrade"]
+	}
 	announced := slices.Collect(maps.Keys(resp.Trailer))
 	if len(announced) > 0 {
 		header.Add("Trailer", strings.Join(announced, ", "))
@@ -187,7 +192,10 @@ func (x *forwarding) copyBody(w http.ResponseWriter) error {
 		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a broken connection
 			return nil
 		} else if err != nil {
-			return x.brokeOff(err)
+			if err = x.brokeOff(err); err != nil {
+				_ = http.NewResponseController(w).Flush() // the client still gets the status and the partial body
+			}
+			return err
 		}
 	}
 }

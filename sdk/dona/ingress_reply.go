@@ -3,6 +3,7 @@ package dona
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -62,6 +63,9 @@ func replyTo(r *http.Request, err error) *ingressReply {
 func (x *forwarding) failed(w http.ResponseWriter, r *http.Request, err error) {
 	reply := replyTo(r, err)
 	x.result.Reason, x.result.Err = reply.reason, err
+	if x.hop.serviceTimeout && errors.Is(err, ErrUpstreamTimeout) {
+		x.result.Err = fmt.Errorf("%w after %s", err, x.hop.timeout)
+	}
 	if reply == replyClientClosed && !ingress.IsGRPC(r) {
 		x.abortHandler() // a client that only half-closed would read the reply
 	}

@@ -24,7 +24,8 @@ type Service struct {
 	guard           atomic.Pointer[canaryGuard] // nil unless there is a canary
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
-	cookieKey       atomic.Pointer[[]byte] // nil until a snapshot has one
+	cookieKey       atomic.Pointer[[]byte]          // nil until a snapshot has one
+	ingress         atomic.Pointer[ingressSettings] // set before current
 
 	calls     flight.Set
 	outliers  outliers
@@ -84,11 +85,11 @@ func (s *Service) Name() string { return s.name }
 // [*UnavailableError], and the Pick contains only the Decision.
 func (s *Service) Pick(ctx context.Context, req Request) (pick Pick, err error) {
 	// Request and Pick are large. This wrapper is inlined, which saves copying them.
-	err = s.pickInto(ctx, &req, &pick)
+	err = s.pickInto(ctx, &req, &pick, nil)
 	return
 }
 
-func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick) error {
+func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick, v *visit) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -104,8 +105,8 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick) error 
 	d := &pick.Decision
 	d.Kind, d.Reason, d.ConfigVersion, d.Stale = res.Kind, res.Reason, p.Version(), st.stale
 	if res.Err == nil {
-		if !s.acquire(st, req, &res) {
-			return s.pickInto(ctx, req, pick)
+		if !s.acquire(st, req, &res, v) {
+			return s.pickInto(ctx, req, pick, v)
 		}
 		pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
 		d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
@@ -137,10 +138,13 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick) error 
 
 // acquire avoids ejected endpoints and counts the call as in flight. It fails if the
 // snapshot was replaced meanwhile, because the endpoint may already have been
-// reported as drained.
-func (s *Service) acquire(st *state, req *Request, res *decide.Result) bool {
+// reported as drained. v is nil unless the request has a sticky session.
+func (s *Service) acquire(st *state, req *Request, res *decide.Result, v *visit) bool {
 	if res.Load.Ejected() {
 		st.program.Avoid(req, res, *s.outliers.ids.Load())
+	}
+	if v != nil {
+		v.keepReplica(st.program, res)
 	}
 	res.Load.Begin()
 	if s.current.Load() != st {
@@ -172,7 +176,7 @@ func (s *Service) failover(ctx context.Context, req Request, from Decision, leav
 	d := &pick.Decision
 	d.Kind, d.Reason = res.Kind, res.Reason
 	if res.Err == nil {
-		if !s.acquire(st, &req, &res) {
+		if !s.acquire(st, &req, &res, nil) {
 			return s.failover(ctx, req, from, leave)
 		}
 		pick.Endpoint = p.Endpoint(res.Endpoint)

@@ -9,9 +9,11 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 )
 
-// The sticky cookie is UNIT.TAG.TAG..., with the newest tag first. The unit is random. A tag
+// The sticky cookie is UNIT.TAG...PIN..., with the newest tag first. The unit is random. A tag
 // proves that a variant has served the unit: it is a hash of the service name, followed by a
 // signature of the unit and the variant.
 const (
@@ -34,13 +36,19 @@ type visit struct {
 	tags    []string // of this service
 	foreign []string // the tags of other services
 
+	affinity bool     // the visitor keeps its endpoint
+	seed     uint64   // a hash of the unit
+	pins     []string // of all services, newest first
+	kept     string   // the ID of the endpoint that a pin selected
+
 	// Requests that are neither, such as those of API clients, have both set to false.
 	page     bool // a browser loads a page
 	fromPage bool // an open page makes the request
 
 	retriable bool // another variant may be tried if the resource is missing
 	code      bool // the path names a script or a style sheet
-	next      Pick // for hop.pick to use
+	next      Pick // for hop.send to use
+	searching bool // the request is being tried on variants that it was not assigned to
 }
 
 func newVisit(service *Service, req *http.Request) *visit {
@@ -53,9 +61,11 @@ func newVisit(service *Service, req *http.Request) *visit {
 	if len(fields[0]) != unitLength {
 		fields, v.issued = []string{rand.Text()[:unitLength]}, true
 	}
-	v.unit = fields[0]
+	v.unit, v.seed = fields[0], hash.Sum(hash.Offset, fields[0])
 	for _, tag := range fields[1:] {
-		if !strings.HasPrefix(tag, v.prefix) {
+		if strings.HasPrefix(tag, pinMark) {
+			v.pins = append(v.pins, tag)
+		} else if !strings.HasPrefix(tag, v.prefix) {
 			v.foreign = append(v.foreign, tag)
 		} else if len(v.tags) < maxServiceTags {
 			v.tags = append(v.tags, tag)
@@ -72,14 +82,16 @@ func newVisit(service *Service, req *http.Request) *visit {
 	return v
 }
 
-func (v *visit) tag(variant string) string {
+func (v *visit) tag(variant string) string { return v.prefix + v.sign(variant) }
+
+func (v *visit) sign(text string) string {
 	key := processKey
 	if shared := v.service.cookieKey.Load(); shared != nil {
 		key = *shared
 	}
 	mac := hmac.New(sha256.New, key)
-	mac.Write([]byte(v.prefix + v.unit + variant))
-	return v.prefix + hex.EncodeToString(mac.Sum(nil)[:10])
+	mac.Write([]byte(v.prefix + v.unit + text))
+	return hex.EncodeToString(mac.Sum(nil)[:10])
 }
 
 // missing reports whether a variant lacks the resource. Servers of single-page applications
@@ -93,35 +105,20 @@ func (v *visit) missing(resp *http.Response) bool {
 // the missing resource may belong to another variant's page.
 func (v *visit) misrouted(resp *http.Response, variant string) bool {
 	return resp != nil && v.missing(resp) &&
-		(v.issued && v.fromPage || slices.ContainsFunc(v.tags, func(tag string) bool { return tag != v.tag(variant) }))
+		(v.searching || v.issued && v.fromPage || slices.ContainsFunc(v.tags, func(tag string) bool { return tag != v.tag(variant) }))
 }
 
 // setCookie adds the cookie to the response to the outbound request req, and keeps that
 // response out of shared caches.
 func (v *visit) setCookie(req *http.Request, resp *http.Response, tags []string) {
 	fields := slices.Concat([]string{v.unit}, tags[:min(len(tags), maxServiceTags)], v.foreign)
+	fields = append(fields[:min(len(fields), 1+maxTags)], v.pins[:min(len(v.pins), maxTags)]...)
 	cookie := http.Cookie{
-		Name: stickyCookie, Value: strings.Join(fields[:min(len(fields), 1+maxTags)], "."),
+		Name: stickyCookie, Value: strings.Join(fields, "."),
 		Path: "/", MaxAge: stickyMaxAge, HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: overTLS(req),
 	}
 	resp.Header.Add("Set-Cookie", cookie.String())
-
-	directives := []string{"private"}
-	for directive := range strings.SplitSeq(strings.Join(resp.Header["Cache-Control"], ","), ",") {
-		directive = strings.TrimSpace(directive)
-		switch name, _, _ := strings.Cut(strings.ToLower(directive), "="); name {
-		case "no-cache": // it may list header fields, which applies only to shared caches
-			directives = append(directives, name)
-		case "no-store", "max-age", "must-revalidate", "no-transform", "immutable", "stale-while-revalidate", "stale-if-error":
-			directives = append(directives, directive)
-		}
-	}
-	resp.Header.Set("Cache-Control", strings.Join(directives, ", "))
-	for name := range resp.Header { // CDNs and nginx prefer these to Cache-Control
-		if strings.HasSuffix(name, "-Cache-Control") || name == "Surrogate-Control" || name == "Edge-Control" || name == "X-Accel-Expires" {
-			delete(resp.Header, name)
-		}
-	}
+	makePrivate(resp.Header)
 }
 
 // overTLS reports whether the browser used TLS. Forwarding headers in an outbound request

@@ -10,11 +10,12 @@ import (
 // sendSticky is send for IngressConfig.Sticky. Page loads follow the current weights, and
 // the requests of an open page go to the variant of the visitor's last page. If a resource is
 // missing there, the page may be in another tab or a cache, so earlier variants are tried.
-func (h *hop) sendSticky(base http.RoundTripper, req *http.Request) (*http.Response, error) {
+func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity bool) (*http.Response, error) {
 	if isGRPC(contentType(req.Header)) {
 		return h.send(base, req)
 	}
 	v := newVisit(h.service, req)
+	h.visit, v.affinity = v, affinity
 	if h.request.Unit == "" {
 		h.request.Unit = v.unit
 	}
@@ -23,7 +24,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request) (*http.Respo
 		closeBody(req.Body)
 		return nil, err
 	}
-	h.visit, v.next = v, assigned
+	v.next = assigned
 	current := v.tag(assigned.Endpoint.Variant)
 	if v.fromPage && len(v.tags) > 0 && v.tags[0] != current && assigned.Decision.Kind != KindFlagTargeting && v.revisit(req.Context(), h, v.tags[0], false) {
 		assigned.Cancel()
@@ -40,28 +41,69 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request) (*http.Respo
 	if h.endpoint.Variant != assigned.Endpoint.Variant {
 		served = v.tag(h.endpoint.Variant)
 	}
-	changed := !v.fromPage && !v.missing(resp) && (len(v.tags) == 0 || v.tags[0] != served)
-	others := slices.DeleteFunc(slices.Clone(v.tags), func(tag string) bool { return tag == served })
-	if changed && h.triedStandby { // the page gets its assets from the standby, but must not post to it
-		v.setCookie(req, resp, slices.Compact([]string{current, served}))
-	} else if changed {
-		v.setCookie(req, resp, slices.Insert(others, 0, served))
-	} else if v.issued {
-		v.setCookie(req, resp, nil)
-	}
-	if served != current && !slices.Contains(others, current) {
-		others = append(others, current)
-	}
-	for ; !v.issued && len(others) > 0 && v.missing(resp); others = others[1:] {
-		if v.revisit(req.Context(), h, others[0], true) {
-			closeBody(resp.Body)
-			h.attempts = 0
-			if resp, err = h.send(base, req); err != nil {
-				return nil, err
-			}
+	missed := v.missing(resp)
+	if missed {
+		if resp, err = h.findResource(base, req, resp, current, served); err != nil {
+			return nil, err
 		}
 	}
+	if v.dependsOnVariant(resp, h.endpoint.Variant) {
+		makePrivate(resp.Header)
+	}
+	tags, changed := v.tags, v.issued
+	if !missed && !v.fromPage && (len(tags) == 0 || tags[0] != served) {
+		tags, changed = slices.Insert(without(tags, served), 0, served), true
+		if h.triedStandby { // the page gets its assets from the standby, but must not post to it
+			tags = slices.Compact([]string{current, served})
+		}
+	}
+	// Images and scripts load in parallel, and their pins would overwrite that of a session.
+	if !missed && !h.triedStandby && req.Header.Get("Sec-Fetch-Mode") != "no-cors" && v.pin(h.endpoint) {
+		changed = true
+	}
+	if changed && !v.sharedAsset(resp) {
+		v.setCookie(req, resp, tags)
+	}
 	return resp, nil
+}
+
+// findResource repeats a request whose resource is missing on the variants of the visitor's other
+// pages. Without a record of those, as for a crawler, any variant with weight may have the page.
+func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http.Response, current, served string) (_ *http.Response, err error) {
+	v := h.visit
+	others := slices.Clone(v.tags)
+	unknown := len(v.tags) == 0 && h.request.Unit == v.unit && v.next.Decision.Kind != KindFlagTargeting
+	if unknown {
+		for _, variant := range h.service.ingress.Load().split().weighted {
+			others = append(others, v.tag(variant))
+		}
+	}
+	if !slices.Contains(others, current) {
+		others = append(others, current)
+	}
+	resend := func(tag string) {
+		if v.revisit(req.Context(), h, tag, true) {
+			if err == nil {
+				closeBody(resp.Body)
+			}
+			h.attempts, v.searching = 0, unknown
+			resp, err = h.send(base, req) //nolint:bodyclose // the next call or the caller closes it
+		}
+	}
+	others = without(others, served)
+	for _, tag := range others[:min(len(others), 1+maxServiceTags)] {
+		if resend(tag); err != nil || !v.missing(resp) {
+			break
+		}
+	}
+	if unknown && (err != nil || resp.StatusCode >= http.StatusInternalServerError) {
+		resend(served) // a failing canary must not affect the visitors of other variants
+	}
+	return resp, err
+}
+
+func without(tags []string, tag string) []string {
+	return slices.DeleteFunc(slices.Clone(tags), func(other string) bool { return other == tag })
 }
 
 // revisit sets v.next to an endpoint of a tag's variant, if the variant may still serve.

@@ -185,13 +185,16 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		if have == nil || version != have.Version() || len(f.GetChecksum()) > 0 && !bytes.Equal(f.GetChecksum(), have.Config().GetChecksum()) {
 			return false, fmt.Errorf("%w: version %d is marked unchanged, but the current version is %d", errFull, version, s.held.version())
 		}
-		if proto.Equal(f.GetLastResort(), have.Config().GetLastResort()) {
+		if sameOutsideChecksum(f, have.Config()) {
 			s.received = have
 			s.setCookieKey(f.GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
-		f = withLastResort(have.Config(), f.GetLastResort())
+		full := withLastResort(have.Config(), f.GetLastResort())
+		full.UpstreamTimeoutMs = f.GetUpstreamTimeoutMs()
+		s.setCookieKey(f.GetCookieKey())
+		f = full
 	}
 	next, err := s.receive(f)
 	if err != nil {
@@ -207,7 +210,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 			return false, fmt.Errorf("version %d has checksum %x, but the copy from %s has %x: two hosts disagree about one version",
 				version, next.Checksum(), s.held.where, have.Checksum())
 		}
-		if proto.Equal(next.Config().GetLastResort(), have.Config().GetLastResort()) {
+		if sameOutsideChecksum(next.Config(), have.Config()) {
 			s.received = have // the same: one copy is enough
 			s.setCookieKey(next.Config().GetCookieKey())
 			s.use(s.held.program, h)
@@ -226,6 +229,12 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	s.use(program, h)
 	s.saveSoon()
 	return true, nil
+}
+
+// sameOutsideChecksum compares the fields in which hosts of different releases can disagree
+// about one version.
+func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
+	return proto.Equal(a.GetLastResort(), b.GetLastResort()) && a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs()
 }
 
 func (s *Service) setCookieKey(key []byte) {

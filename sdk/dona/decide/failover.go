@@ -67,6 +67,20 @@ func (p *Program) Avoid(req *Request, res *Result, ids []string) {
 	p.pickFrom(p.details[res.Endpoint].variant, req, ids, res)
 }
 
+// Prefer moves a successful Result to the eligible endpoint of the same variant whose ID
+// matches, and reports whether there is one.
+func (p *Program) Prefer(res *Result, matches func(id string) bool) bool {
+	from := res.View.pools[p.details[res.Endpoint].variant]
+	if from == nil {
+		return false
+	}
+	i, load := from.picker.Find(p.endpoints[res.Endpoint].ID, matches)
+	if load != nil {
+		res.Endpoint, res.Load = from.members[i], load
+	}
+	return load != nil
+}
+
 func (p *Program) pickFrom(variant int32, req *Request, exclude []string, res *Result) bool {
 	if variant < 0 || res.View.pools[variant] == nil {
 		return false

@@ -35,3 +35,20 @@ func newTiers(tierOf map[string]uint32, candidates []Candidate, shares []uint64,
 	}
 	return top
 }
+
+// Find returns a matching candidate that is not ejected and could be used instead of the one
+// with the ID chosen. It must have a share in the same or a preferred tier, or be in another
+// zone of a zone's plan. load is nil if there is none.
+func (k *Picker) Find(chosen string, matches func(id string) bool) (index int, load *Load) {
+	for _, tier := range [...]*Picker{k, k.remote} {
+		for ; tier != nil; tier = tier.spill {
+			if at := slices.IndexFunc(tier.ids, matches); at >= 0 && !tier.slots[at].load.Ejected() {
+				return int(tier.slots[at].index), tier.slots[at].load
+			}
+			if slices.Contains(tier.ids, chosen) {
+				break
+			}
+		}
+	}
+	return 0, nil
+}

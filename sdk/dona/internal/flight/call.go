@@ -70,6 +70,7 @@ type Call struct {
 	Timeout           time.Duration // longest wait without progress; 0 = none
 	Aborter           Aborter       // nil = cannot be interrupted
 	Duplex            bool          // the caller may pause its upload indefinitely
+	NoUploadTimeout   bool          // the server limits pauses in the upload, so Timeout does not
 	StreamMethod      bool          // known to be a stream before any response
 
 	set        *Set

@@ -162,7 +162,7 @@ func (s *Set) overdue(c *Call, t time.Duration) error {
 	case c.Timeout <= 0, c.established, t-c.changed < c.Timeout:
 	case c.waiting():
 		return ErrTimeout
-	case c.uploading && !c.Duplex:
+	case c.uploading && !c.Duplex && !c.NoUploadTimeout:
 		return ErrUploadStalled
 	}
 	return nil

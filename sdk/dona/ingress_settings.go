@@ -1,0 +1,56 @@
+package dona
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+)
+
+// ingressSettings is what an Ingress reads from a snapshot, apart from routing decisions.
+type ingressSettings struct {
+	timeout         time.Duration        // 0 = the service sets none
+	hashesAttribute bool                 // the request selects the endpoint, so a cookie must not
+	split           func() *trafficSplit // computed on first use
+}
+
+// trafficSplit describes which variants can respond to a request.
+type trafficSplit struct {
+	sole     string   // the variant of all new visitors; empty if there are several, or during a rollout
+	weighted []string // the variants with a share of the traffic
+	standby  bool     // open pages may still use another variant
+}
+
+func newIngressSettings(config *donav1.ConfigSnapshot, p *decide.Program) *ingressSettings {
+	return &ingressSettings{
+		timeout:         time.Duration(config.UpstreamTimeoutMs) * time.Millisecond,
+		hashesAttribute: config.GetPlan().GetHash().GetSource() == donav1.HashPolicy_SOURCE_ATTRIBUTE,
+		split:           sync.OnceValue(func() *trafficSplit { return splitOf(config, p) }),
+	}
+}
+
+func splitOf(config *donav1.ConfigSnapshot, p *decide.Program) *trafficSplit {
+	weights := map[string]*donav1.VariantWeight{}
+	for _, w := range config.Weights {
+		weights[w.Variant] = w
+	}
+	var split trafficSplit
+	var serving []string
+	for _, e := range config.Endpoints {
+		switch w := weights[e.Variant]; {
+		case p.Withdrawn(e.Variant), slices.Contains(serving, e.Variant):
+		case len(weights) == 0, w.GetWeight() > 0, w.GetBasisPoints() > 0:
+			serving, split.weighted = append(serving, e.Variant), append(split.weighted, e.Variant)
+		case w.GetStandby():
+			split.standby = true
+		default: // a flag selects it
+			serving = append(serving, e.Variant)
+		}
+	}
+	if len(serving) == 1 && !slices.ContainsFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis) {
+		split.sole = serving[0]
+	}
+	return &split
+}

@@ -1,0 +1,71 @@
+package dona
+
+import (
+	"crypto/hmac"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
+)
+
+// A pin is a field of the sticky cookie that names the visitor's endpoint in one variant:
+// rSERVICE-VARIANT-ENDPOINT-SIGNATURE. The first three parts are hashes, so that a request
+// verifies only one signature. Older proxies keep pins, as if they were tags of other services.
+const (
+	pinMark        = "r"
+	maxServicePins = 2
+)
+
+// shortHash differs between visitors, so that a cookie does not show how many endpoints exist.
+func (v *visit) shortHash(name string) uint64 { return hash.Mix(hash.Sum(v.seed, name)) >> 32 }
+
+func (v *visit) pinPrefix(variant string) string {
+	return pinMark + v.prefix + "-" + strconv.FormatUint(v.shortHash(variant), 36) + "-"
+}
+
+func (v *visit) signEndpoint(id string) string { return v.sign("\x00" + id) } // unlike any variant
+
+func (v *visit) keepsReplica() bool { return v.affinity && !v.service.ingress.Load().hashesAttribute }
+
+// keepReplica moves a decision to the visitor's endpoint in the same variant, if that is eligible.
+func (v *visit) keepReplica(p *decide.Program, res *decide.Result) {
+	if !v.keepsReplica() || len(v.pins) == 0 {
+		return
+	}
+	prefix := v.pinPrefix(p.Endpoint(res.Endpoint).Variant)
+	at := slices.IndexFunc(v.pins, func(pin string) bool { return strings.HasPrefix(pin, prefix) })
+	if at < 0 {
+		return
+	}
+	endpoint, signature, _ := strings.Cut(v.pins[at][len(prefix):], "-")
+	want, _ := strconv.ParseUint(endpoint, 36, 32) // the signature rejects a malformed pin
+	if p.Prefer(res, func(id string) bool {
+		return v.shortHash(id) == want && hmac.Equal([]byte(v.signEndpoint(id)), []byte(signature))
+	}) {
+		v.kept = p.Endpoint(res.Endpoint).ID
+	}
+}
+
+// pin records the endpoint that responded, and reports whether that changes the cookie.
+func (v *visit) pin(e Endpoint) bool {
+	if !v.keepsReplica() || e.ID == v.kept {
+		return false
+	}
+	prefix := v.pinPrefix(e.Variant)
+	pin := prefix + strconv.FormatUint(v.shortHash(e.ID), 36) + "-" + v.signEndpoint(e.ID)
+	if slices.Contains(v.pins, pin) {
+		return false
+	}
+	pins, own := []string{pin}, 1
+	for _, old := range v.pins {
+		if !strings.HasPrefix(old, pinMark+v.prefix) {
+			pins = append(pins, old)
+		} else if own < maxServicePins && !strings.HasPrefix(old, prefix) {
+			pins, own = append(pins, old), own+1
+		}
+	}
+	v.pins = pins
+	return true
+}
