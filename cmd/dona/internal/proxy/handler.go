@@ -18,7 +18,6 @@ import (
 const statusClientClosed = 499
 
 func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
-	s.inFlight.Add(1)
 	var w *response
 	if own, ok := rw.(*http1Response); ok && r.ContentLength == 0 { // an upload can outlive its request
 		w = &own.record
@@ -32,6 +31,13 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 		w.upload = &upload{body: r.Body, control: http.NewResponseController(rw), timeout: s.config.ClientTimeout}
 		r = r.WithContext(r.Context()) // a copy: net/http inspects the original body
 		r.Body = w.upload
+	}
+	if w.overloaded() {
+		w.Header().Set("Retry-After", "1")
+		w.reject(http.StatusServiceUnavailable, "overloaded", "too many requests in progress\n")
+		return
+	}
+	if w.upload != nil {
 		if limit := s.config.MaxBodyBytes; limit > 0 && r.ContentLength > limit {
 			w.rejectTooLarge()
 			return
@@ -58,6 +64,8 @@ type response struct {
 	upload  *upload // nil without a request body, and for gRPC
 	grpc    bool
 	start   time.Time
+
+	headerBytes int64 // counted in Server.headerBytes
 
 	result   dona.IngressResult
 	status   int
@@ -149,6 +157,9 @@ func (w *response) grpcStatus() string {
 func (w *response) finish() {
 	s, result := w.server, &w.result
 	defer s.inFlight.Add(-1)
+	if w.headerBytes > 0 {
+		s.headerBytes.Add(-w.headerBytes)
+	}
 	if !w.complete && result.Reason == "" {
 		result.Reason = "client_closed" // a write failed
 	}
@@ -161,7 +172,12 @@ func (w *response) finish() {
 		s.logAccess(w, elapsed)
 	}
 	switch result.Reason {
-	case "no_endpoint", "upstream_timeout", "upstream_error":
+	case "overloaded":
+		s.warn("request rejected; raise --max-requests or --max-connections")
+	case "upstream_timeout":
+		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err,
+			"advice", "for long polls or slow pages, raise --upstream-timeout in dona policy set or dona proxy")
+	case "no_endpoint", "upstream_error":
 		s.warn("request failed", "service", result.Service, "endpoint", result.Endpoint.Address, "reason", result.Reason, "error", result.Err)
 	}
 	w.limitWrite(true) // for the data that is still buffered

@@ -191,7 +191,10 @@ func (c *cluster) launch(flags ...string) *process {
 	t, dir := c.t, c.t.TempDir()
 	t.Helper()
 	p := &process{t: t, stderr: filepath.Join(dir, "stderr"), accessLog: filepath.Join(dir, "access")}
-	cmd := c.command(append([]string{"proxy", "--json", "--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0", "--access-log", p.accessLog}, flags...)...)
+	if !slices.Contains(flags, "--listen") {
+		flags = append([]string{"--listen", "127.0.0.1:0"}, flags...)
+	}
+	cmd := c.command(append([]string{"proxy", "--json", "--metrics-listen", "127.0.0.1:0", "--access-log", p.accessLog}, flags...)...)
 	stderr, err := os.Create(p.stderr)
 	systest.Must(t, err)
 	defer stderr.Close()

@@ -29,6 +29,7 @@ type http1Conn struct {
 	listener *listener
 	conn     net.Conn // with TLS, if it is on
 	socket   pollingSocket
+	client   *clientConn
 	ctx      connContext
 
 	reader   wire.Reader
@@ -44,7 +45,7 @@ type http1Conn struct {
 
 // serveHTTP1 closes conn, or returns it for net/http to serve.
 func serveHTTP1(l *listener, conn net.Conn, socket pollingSocket) (other net.Conn) {
-	c := &http1Conn{listener: l, conn: conn, socket: socket}
+	c := &http1Conn{listener: l, conn: conn, socket: socket, client: clientOf(conn)}
 	c.ctx.Context, c.ctx.cancel = context.WithCancel(context.WithoutCancel(l.running))
 	defer c.ctx.cancel()
 	defer context.AfterFunc(l.draining, c.drain)()
@@ -101,6 +102,7 @@ func (c *http1Conn) markStarted() {
 
 // setIdle sets the state between two requests and the time allowed for leaving it.
 func (c *http1Conn) setIdle(idle bool, timeout time.Duration) {
+	c.client.markIdle(idle)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.idle = idle; idle && c.listener.draining.Err() != nil {

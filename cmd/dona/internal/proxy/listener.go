@@ -26,15 +26,17 @@ type listener struct {
 	running  context.Context // all connections are closed when it ends
 	draining context.Context // idle connections are closed soon after it ends
 
-	slots  chan struct{} // one element for each open connection
-	silent atomic.Int64  // connections that have not sent their first request yet
-	others chan net.Conn
-	closed context.Context // ends when net/http stops accepting
-	close  context.CancelFunc
+	slots   chan struct{} // one element for each open connection
+	silent  atomic.Int64  // connections that have not sent their first request yet
+	waiting atomic.Int64  // connections that have no slot yet
+	open    connSet
+	others  chan net.Conn
+	closed  context.Context // ends when net/http stops accepting
+	close   context.CancelFunc
 }
 
-// admit runs until the TCP listener is closed. It closes connections over the limit,
-// so that their clients can fail over instead of waiting in the backlog.
+// admit runs until the TCP listener is closed. A connection over the limit replaces an idle one
+// or is closed, so that its client can fail over instead of waiting in the backlog.
 func (l *listener) admit() error {
 	for {
 		tcp, err := l.AcceptTCP()
@@ -46,27 +48,31 @@ func (l *listener) admit() error {
 		} else if err != nil {
 			return err
 		}
-		select {
-		case l.slots <- struct{}{}:
-			l.silent.Add(1)
-			go l.serve(tcp)
-		default:
-			l.server.metrics.rejected.Inc()
-			_ = tcp.Close()
-			l.server.warn("connection rejected; raise --max-connections", "limit", cap(l.slots))
-		}
+		l.silent.Add(1)
+		go l.serve(tcp, l.takeSlot())
 	}
 }
 
-func (l *listener) serve(tcp net.Conn) {
-	raw, open := socket.Adopt(tcp), l.server.metrics.connections
-	open.Inc()
+func (l *listener) serve(tcp net.Conn, admitted bool) {
+	raw, metrics := socket.Adopt(tcp), l.server.metrics
+	if !admitted && !l.displace(raw) {
+		l.silent.Add(-1)
+		metrics.rejected.Inc()
+		_ = raw.Close()
+		l.server.warn("connection rejected; raise --max-connections", "limit", cap(l.slots))
+		return
+	}
+	metrics.connections.Inc()
 	stop := context.AfterFunc(l.running, func() { _ = raw.Close() })
-	var conn net.Conn = &clientConn{Conn: raw, timeout: l.server.config.ClientTimeout, release: sync.OnceFunc(func() {
+	client := &clientConn{Conn: raw, timeout: l.server.config.ClientTimeout}
+	client.release = sync.OnceFunc(func() {
 		stop()
+		l.open.remove(client)
 		<-l.slots
-		open.Dec()
-	})}
+		metrics.connections.Dec()
+	})
+	l.open.add(client)
+	var conn net.Conn = client
 	if l.tls != nil {
 		conn = tls.Server(conn, l.tls)
 	}
@@ -98,9 +104,10 @@ func (l *listener) Close() error {
 
 // clientConn limits the time that a write may block.
 type clientConn struct {
-	net.Conn // not *net.TCPConn, whose ReadFrom would bypass Write
-	timeout  time.Duration
-	release  func()
+	net.Conn  // not *net.TCPConn, whose ReadFrom would bypass Write
+	timeout   time.Duration
+	release   func()
+	idleSince atomic.Int64 // nanoseconds after epoch; 0 = not idle
 }
 
 func (c *clientConn) Write(p []byte) (int, error) {

@@ -46,6 +46,7 @@ type Config struct {
 	NoVia          bool             // do not add this proxy to the Via header
 
 	MaxConnections  int           // required
+	MaxRequests     int64         // in flight; 0 = unlimited
 	ClientTimeout   time.Duration // required; for each read of a request body and each write
 	MaxBodyBytes    int64         // 0 = unlimited
 	BufferBytes     int64         // buffer request bodies, and reject larger ones; 0 = stream them
@@ -66,10 +67,11 @@ type Server struct {
 	warnings  *rate.Limiter
 	buffers   bodyBuffers
 
-	inFlight atomic.Int64
-	stopping atomic.Bool // responses close their connection
-	unready  atomic.Bool
-	advised  atomic.Bool // --trusted-proxy has been suggested
+	inFlight    atomic.Int64
+	headerBytes atomic.Int64 // of the HTTP/2 requests in flight
+	stopping    atomic.Bool  // responses close their connection
+	unready     atomic.Bool
+	advised     atomic.Bool // --trusted-proxy has been suggested
 }
 
 // New returns a server that routes with client.
@@ -77,6 +79,7 @@ func New(client *dona.Client, config Config) (*Server, error) {
 	s := &Server{config: config, client: client, warnings: rate.NewLimiter(1, 10)}
 	config.Ingress.Request, config.Ingress.Rewrite = config.Targeting.request, s.rewrite
 	config.Ingress.Plaintext, s.buffers.limit = endpoint.Transports, config.BufferBytes
+	config.Ingress.NoUploadTimeout = true // ClientTimeout applies
 	var err error
 	if s.ingress, err = client.Ingress(config.Ingress); err != nil {
 		return nil, err
@@ -112,6 +115,7 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 
 	server := s.httpServer(http.HandlerFunc(s.handle))
 	server.BaseContext = func(net.Listener) context.Context { return running }
+	server.ConnState = trackIdle
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(s.config.Secure())
@@ -174,7 +178,7 @@ func (s *Server) shutdown(server *http.Server, l *listener, abort func()) {
 		if l.silent.Load() > 0 {
 			quiet = time.Now()
 		}
-		return len(l.slots) == 0 || time.Since(quiet) >= shutdownGrace
+		return l.waiting.Load() == 0 && len(l.slots) == 0 || time.Since(quiet) >= shutdownGrace
 	})
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()

@@ -41,7 +41,7 @@ type proxyFlags struct {
 	attributeHeaders, attributeCookies []string
 	trusted, failures, successes       []string
 	streamGrace                        time.Duration
-	outliers                           bool
+	outliers, stickyReplica            bool
 }
 
 func (f *proxyFlags) add(fs *pflag.FlagSet) {
@@ -64,14 +64,15 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&f.upstreamName, "upstream-server-name", "", "name in endpoint certificates; implies --upstream-tls (default: the service name)")
 	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
 	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
-	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", 15*time.Second, "how long to wait for an endpoint before responding 504; 0 = no limit")
+	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", 15*time.Second, "how long to wait for an endpoint before responding 504; if set, it overrides the service's policy; 0 = no limit")
 	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection to an endpoint; 0 = do not reuse connections")
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
 	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
 	fs.BoolVar(&c.NoVia, "no-via", false, "do not add a Via header to requests; recommended, because it stops nginx from compressing responses")
-	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "set a cookie that keeps a browser's pages and their assets on one variant; use it for websites")
+	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "set a cookie that keeps a browser's pages and their assets on one variant and replica; use it for websites")
+	fs.BoolVar(&f.stickyReplica, "sticky-replica", true, "with --sticky, also keep a visitor on one replica of its variant")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
 	fs.StringArrayVar(&f.attributeHeaders, "attribute-header", nil, "set a flag attribute from a header, as `NAME=HEADER`; repeatable")
@@ -80,6 +81,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.Int64Var(&c.MaxBodyBytes, "max-body-bytes", 0, "respond 413 to larger request bodies, except gRPC; 0 = no limit")
 	fs.Int64Var(&c.BufferBytes, "buffer-request-bytes", 0, "read request bodies, except gRPC, completely before calling an endpoint, and respond 413 to larger ones; 0 = stream them")
 	fs.IntVar(&c.MaxConnections, "max-connections", 10_000, "maximum number of open client connections")
+	fs.Int64Var(&c.MaxRequests, "max-requests", 0, "respond 503 while this many requests and streams are in flight; 0 = no limit")
 	fs.DurationVar(&c.ClientTimeout, "client-timeout", time.Minute, "how long a client may stall while sending a request or reading a response")
 	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address for /metrics, /healthz and /readyz")
 	fs.StringVar(&f.accessLog, "access-log", "", "append one JSON line per request to this file; - for stdout")
@@ -99,6 +101,8 @@ func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	if f.takeover != "" && activated {
 		return cliapp.Usagef("--takeover-socket cannot be combined with socket activation")
 	}
+	f.config.Ingress.ServiceTimeout = !fs.Changed("upstream-timeout")
+	f.config.Ingress.NoReplicaAffinity = !f.stickyReplica
 	if f.config.Ingress.IdleTimeout == 0 {
 		f.config.Ingress.IdleTimeout = -1 // the SDK reads 0 as its default
 	}
@@ -149,7 +153,7 @@ func checkProxyFlag(flag *pflag.Flag) error {
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 			return cliapp.Usagef("--%s must be HOST:PORT or :PORT, got %s", flag.Name, limits.Quote(value))
 		}
-	case "upstream-timeout", "upstream-idle-timeout", "stream-grace", "shutdown-delay", "shutdown-timeout", "max-body-bytes", "buffer-request-bytes":
+	case "upstream-timeout", "upstream-idle-timeout", "stream-grace", "shutdown-delay", "shutdown-timeout", "max-requests", "max-body-bytes", "buffer-request-bytes":
 		if strings.HasPrefix(value, "-") {
 			return cliapp.Usagef("--%s must not be negative, got %s", flag.Name, value)
 		}

@@ -103,7 +103,7 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 		server.Register(svidmetric.Expiry(w.Identity))
 	}
 	if a.Getenv("GOGC") == "" && a.Getenv("GOMEMLIMIT") == "" {
-		proxy.TuneGC(ctx)
+		server.TuneGC(ctx)
 	}
 	if l.predecessor != nil {
 		startup, cancel := context.WithTimeout(ctx, a.Timeout)

@@ -1,0 +1,69 @@
+//go:build unix
+
+package proxy_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest"
+	"github.com/dodona-project/dodona/sdk/dona"
+)
+
+func TestReplicaAffinity(t *testing.T) {
+	const asFetch = "Sec-Fetch-Mode: cors"
+	c := startCluster(t, nil)
+	flags := []string{"--service", "web", "--sticky"}
+	proxies := []*process{c.proxy(flags...), c.proxy(flags...)}
+	sdk, err := dona.Dial(t.Context(), c.GRPC)
+	systest.Must(t, err)
+	defer sdk.Close()
+	var failing atomic.Value
+	add := func(id string) *dona.Registration {
+		address := backend(t, nil, func(w http.ResponseWriter, _ *http.Request) {
+			if failing.Load() == id {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+			fmt.Fprint(w, id)
+		})
+		r, err := sdk.Register(context.Background(), dona.OwnEndpoint{Service: "web", ID: id, Variant: "v1", Address: address})
+		systest.Must(t, err)
+		for _, p := range proxies {
+			systest.Until(t, id, func() bool { return p.get("/") == "200 "+id })
+		}
+		return r
+	}
+	stays := func(when string, v *visitor, want string) {
+		t.Helper()
+		for n := range 24 {
+			if got := v.get(proxies[n%2], "/", []string{asPage, asAsset, asFetch}[n%3]); got != want || v.set != nil {
+				t.Fatalf("%s: got %s with cookie %v, want %s", when, got, v.set, want)
+			}
+		}
+	}
+	leaves := func(when string, v *visitor, p *process, id string) (got string) {
+		systest.Until(t, when, func() bool { got = v.get(p, "/", asFetch); return got[4:] != id })
+		return got
+	}
+
+	first := add("a")
+	v := visitorOf(proxies[0], "a")
+	add("b")
+	add("c")
+	stays("with added replicas", v, "200 a")
+	leaves("without affinity", &visitor{cookie: v.cookie}, c.proxy(append(flags, "--sticky-replica=false")...), "a")
+	systest.Until(t, "an edited signature is ignored", func() bool {
+		return (&visitor{cookie: v.cookie + "0"}).get(proxies[0], "/") != "200 a"
+	})
+
+	first.Drain()
+	leaves("a drain on the other proxy", &visitor{cookie: v.cookie}, proxies[1], "a")
+	stays("after a drain", v, leaves("a drain", v, proxies[0], "a"))
+
+	v = visitorOf(proxies[0], "b")
+	failing.Store("b")
+	stays("after an ejection", v, leaves("an ejection", v, proxies[0], "b"))
+}
