@@ -165,6 +165,12 @@ test-setup: ## follow docs/website.md with the deb, systemd and a test CA; requi
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
+.PHONY: test-sites
+test-sites: ## test the proxy with Socket.IO clients and a certificate renewal, in real time
+	@.ci/install node npm pebble
+	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/proxy/testdata/socketio
+	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/proxy -run 'TestSocketIO|TestCertificateRenewal'
+
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
 	@.ci/install $(TEST_TOOLS) || [ -z "$${CI:-}" ]

@@ -243,14 +243,13 @@ func (w *website) hostDown(t *testing.T) {
 	w.first.fails(t, "systemctl is-active dona-host", "inactive")
 	w.awaitResponse(t, "v3 first")
 	w.awaitResponse(t, "v3 second")
-	w.withoutLoss(t, func() { w.first.sh(t, "dona setup web; dona status web") })
+	w.withoutLoss(t, func() { w.first.sh(t, "dona setup web") })
+	w.first.await(t, " 1 watcher", "dona", "status", "web")
 }
 
 func (w *website) oldAndBroken(t *testing.T) {
 	w.withoutLoss(t, func() {
-		w.first.sh(t, "systemctl enable --now web@v2")
-		w.first.awaitVersions(t, "v3")
-		w.first.sh(t, "systemctl enable --now web@v2") // now the host stops it before it is ready
+		w.first.sh(t, "systemctl enable --now web@v2") // the host stops it before it is ready
 		w.first.fails(t, "mkdir /srv/web/broken; systemctl enable --now web@broken", "failed")
 		w.first.fails(t, "dona rollout watch web --variant broken", "ROLLED_BACK")
 		w.first.awaitVersions(t, "v3")

@@ -108,7 +108,7 @@ func proxyFiles(s Settings) []file {
 
 func proxyArgs(s Settings) []string {
 	// During a restart, new connections wait until the old proxy has closed its streams.
-	args := []string{"--service", s.Service, "--sticky", "--no-via", "--shutdown-timeout", "5s"}
+	args := []string{"--service", s.Service, "--sticky", "--no-via", "--max-requests", "10000", "--shutdown-timeout", "5s"}
 	if s.Listen != "" {
 		return append(args, "--trusted-proxy", "127.0.0.1,::1")
 	}
