@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -61,6 +62,10 @@ func StartAs(ctx context.Context, name string, s Settings, host Host, metrics pr
 	})
 	for _, warning := range env.Warnings {
 		log.Warn(warning)
+	}
+	const temporality = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
+	if want := strings.TrimSpace(env.Get(temporality)); len(readers) > 0 && want != "" && !strings.EqualFold(want, "cumulative") {
+		log.Warn("ignoring " + temporality + ": sums and histograms are always cumulative; convert them with the collector's cumulativetodelta processor")
 	}
 	if len(spans)+len(readers) == 0 {
 		return e

@@ -143,10 +143,8 @@ func (c Config) reply(q *donav1.AnalysisQuery, body []byte, failed error) (*plug
 	text, err := textfile.Decode(body)
 	isJSON := err == nil && json.Unmarshal(text, &doc) == nil
 	switch {
-	case failed != nil && message(doc) != "":
-		return nil, fmt.Errorf("%w: %s", failed, message(doc))
 	case failed != nil:
-		return nil, failed
+		return nil, fetch.WithCause(failed, message(doc), body)
 	case !isJSON:
 		return nil, errors.New("bad body: not JSON")
 	}

@@ -56,7 +56,7 @@ func (c Config) measure(q *donav1.AnalysisQuery, doc any) (*pluginv1.EvaluateRep
 	unmet, passing := c.unmet(doc), tally.Breaching == 0
 	switch {
 	case w.reported != "" && (defaulted || unmet != nil || passing && (unusable != nil || hasErrorStatus(doc))):
-		return nil, &fetch.Failure{Text: "error: the server reported: " + w.reported, Permanent: true}
+		return nil, &fetch.Failure{Text: "error: the server reported: " + w.reported, Permanent: !fetch.Temporary(w.reported)}
 	case unmet != nil:
 		return nil, unmet
 	case passing && tally.Measured < tally.Series:

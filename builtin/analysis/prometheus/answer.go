@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -115,6 +116,8 @@ func readSeries(raw []byte, allowPartial bool) ([]point, error) {
 	if err := strict(raw); err != nil {
 		return nil, err
 	}
+	// Some versions list advice about the query among the warnings. It does not mean missing data.
+	a.Warnings = slices.DeleteFunc(a.Warnings, func(w string) bool { return strings.HasPrefix(w, "PromQL info:") })
 	switch {
 	case a.Status == "error" && a.Error == "":
 		return nil, errors.New("bad body: the server reported an error without details")

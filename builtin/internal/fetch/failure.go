@@ -1,12 +1,14 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -68,13 +70,57 @@ func OK(req *http.Request, peer string) ([]byte, error) {
 	default:
 		f.Permanent = false
 	}
+	if f.Permanent && Temporary(header.Get("X-Amzn-Errortype")+" "+string(body)) {
+		f.Permanent, reason = false, "unreachable"
+	}
 	f.Text = fmt.Sprintf("%s: the %s returned %d", reason, peer, status)
-	if seconds, err := strconv.ParseUint(header.Get("Retry-After"), 10, 31); err == nil {
-		f.RetryAfter = time.Duration(seconds) * time.Second
-	} else if at, err := http.ParseTime(header.Get("Retry-After")); err == nil {
-		f.RetryAfter = time.Until(at)
+	if f.RetryAfter = waitTime(header.Get("Retry-After")); status == http.StatusTooManyRequests {
+		f.RetryAfter = cmp.Or(f.RetryAfter, waitTime(header.Get("X-Ratelimit-Reset")), waitTime(header.Get("Ratelimit-Reset")))
 	}
 	return body, f
+}
+
+// waitTime reads a header with seconds, a Unix time or an HTTP date. It returns 0 for anything else.
+func waitTime(value string) time.Duration {
+	const earliestUnixTime = 1e9
+	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil && seconds < earliestUnixTime {
+		return time.Duration(seconds) * time.Second
+	} else if err == nil {
+		return time.Until(time.Unix(int64(seconds), 0))
+	}
+	if at, err := http.ParseTime(value); err == nil {
+		return time.Until(at)
+	}
+	return 0
+}
+
+var (
+	temporaryError = regexp.MustCompile(`(?i)\b(throttl(ed|ing)(exception)?|rate (limit )?exceeded|(request|rate)limitexceeded|too[ _]?many[ _]?requests|time ?out|timed out|deadline exceeded|try again|temporarily)\b`)
+	// The message of a syntax error may quote the query, which can contain any word.
+	syntaxError = regexp.MustCompile(`(?i)pars(e|ing)|syntax|bad_data`)
+)
+
+// Temporary reports whether an error message describes throttling or a timeout. Vendors send
+// those with any status, including 200 and 400.
+func Temporary(message string) bool {
+	return temporaryError.MatchString(message) && !syntaxError.MatchString(message)
+}
+
+// maxCause is the size of the largest body that WithCause quotes. It never shortens one, because
+// the host cannot mask a part of a secret.
+const maxCause = 400
+
+// WithCause adds the server's explanation to an error of OK: message, or else a short body that
+// is not a web page.
+func WithCause(err error, message string, body []byte) error {
+	text := strings.TrimSpace(string(body))
+	if f, ok := errors.AsType[*Failure](err); ok && f.Status != 0 && len(text) <= maxCause && !strings.Contains(strings.ToLower(text), "<html") {
+		message = cmp.Or(message, text)
+	}
+	if message == "" {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, message)
 }
 
 // Missing is the reply for a measurement that failed with err.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/plugin/line"
 	"github.com/dodona-project/dodona/sdk/worker/fault"
 )
@@ -33,28 +33,13 @@ func Unclear(class controlplanev1.ErrorClass, format string, args ...any) *plugi
 	return r
 }
 
-// Failed says what a check comes to that ended with an error before ctx's own end, or
-// at it: a failure when the target is to blame, unclear when the probe or its machine
-// is.
+// Failed is plugin.CheckError with the errors of this package.
 func Failed(ctx context.Context, err error) *pluginv1.CheckReply {
-	var refused *Refusal
-	var dns *net.DNSError
-	text := fault.Text(err)
-	switch {
-	case errors.As(err, &refused):
+	if refused, ok := errors.AsType[*Refusal](err); ok {
 		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_POLICY, "%s", refused.Error())
-	case errors.Is(ctx.Err(), context.Canceled):
-		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, "the check was canceled")
-	case errors.As(err, &dns) && dns.IsNotFound:
-		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_DNS, "%s", text)
-	case errors.As(err, &dns): // the name server is not the target
-		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_DNS, "%s", text)
-	case ctx.Err() != nil, fault.Class(err) == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT:
-		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "request timed out")
-	case errors.Is(err, ErrTooMuch):
-		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "%s", text)
-	case fault.Local(err):
-		return Unclear(controlplanev1.ErrorClass_ERROR_CLASS_UNSPECIFIED, "the probe could not run the check: %s", text)
 	}
-	return Bad(fault.Class(err), "%s", text)
+	if errors.Is(err, ErrTooMuch) && ctx.Err() == nil {
+		return Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "%s", fault.Text(err))
+	}
+	return plugin.CheckError(ctx, err)
 }

@@ -6,6 +6,8 @@ package http
 import (
 	"bytes"
 	"cmp"
+	"compress/gzip"
+	"compress/zlib"
 	"context"
 	"errors"
 	"fmt"
@@ -144,9 +146,11 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 		return bad
 	}
 	if c.ExpectBody != "" {
-		body, err := io.ReadAll(io.LimitReader(resp.Body, reach.MaxBytes))
+		body, err := readBody(resp)
 		if !bytes.Contains(body, []byte(c.ExpectBody)) {
-			if err != nil {
+			if errors.Is(err, errEncoding) {
+				return reach.Unclear(0, "config: %s", err)
+			} else if err != nil {
 				return failed(ctx, err)
 			}
 			bad := reach.Bad(controlplanev1.ErrorClass_ERROR_CLASS_PROTOCOL, "expected text not found in the first %d bytes of the body", reach.MaxBytes)
@@ -155,6 +159,28 @@ func (p Probe) CheckWith(ctx context.Context, c Config, req *pluginv1.CheckReque
 		}
 	}
 	return reach.Good(resp.StatusCode, "the endpoint returned "+resp.Status)
+}
+
+var errEncoding = errors.New("expect_body supports only gzip and deflate; change the Accept-Encoding header")
+
+// readBody returns the start of a body. It is decompressed if that is possible.
+func readBody(resp *http.Response) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, reach.MaxBytes))
+	var decoded io.Reader
+	var invalid error
+	switch strings.ToLower(resp.Header.Get("Content-Encoding")) {
+	case "gzip", "x-gzip":
+		decoded, invalid = gzip.NewReader(bytes.NewReader(body))
+	case "deflate":
+		decoded, invalid = zlib.NewReader(bytes.NewReader(body))
+	case "br", "zstd":
+		return body, cmp.Or(err, errEncoding)
+	}
+	if decoded == nil || invalid != nil {
+		return body, err
+	}
+	body, invalid = io.ReadAll(io.LimitReader(decoded, reach.MaxBytes))
+	return body, cmp.Or(err, invalid)
 }
 
 func good(code uint32, expect []uint32) bool {

@@ -50,6 +50,9 @@ function check(request, config, signal) {
       if (timeout.aborted) failure('ERROR_CLASS_TIMEOUT', 'request timed out');
       else if (err.code === 'ECONNREFUSED') failure('ERROR_CLASS_REFUSED', 'connection refused');
       else if (err.code === 'ECONNRESET') failure('ERROR_CLASS_RESET', 'connection reset');
+      else if (err.code === 'EHOSTUNREACH') failure('ERROR_CLASS_REFUSED', 'no route to host');
+      else if (err.code === 'ENOTFOUND') failure('ERROR_CLASS_DNS', 'no such name');
+      else if (String(err.code).startsWith('HPE_')) failure('ERROR_CLASS_PROTOCOL', 'invalid HTTP response');
       else fail(err);
     });
   });

@@ -10,14 +10,17 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 const (
@@ -29,10 +32,11 @@ const (
 type statusError struct {
 	code       int
 	retryAfter time.Duration
+	cause      string // from the body; may be empty
 }
 
 func (e statusError) Error() string {
-	return fmt.Sprintf("HTTP %d %s", e.code, http.StatusText(e.code))
+	return strings.TrimSuffix(fmt.Sprintf("HTTP %d %s: %s", e.code, http.StatusText(e.code), e.cause), ": ")
 }
 
 // receiverErrors are the 4xx statuses that would affect any event. They pass, or an operator
@@ -51,7 +55,7 @@ func (e statusError) retryFor() time.Duration {
 	return 24 * time.Hour
 }
 
-// post makes one attempt. Its error contains no part of the URL, the key, a header or the response body.
+// post makes one attempt. Its error contains no part of the URL, the key or a header.
 func (r *receiver) post(ctx context.Context, e *event, body []byte) error {
 	address, err := r.address()
 	if err != nil {
@@ -81,11 +85,33 @@ func (r *receiver) post(ctx context.Context, e *event, body []byte) error {
 		return withoutURL(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10) // lets the connection be reused
+	response, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // also lets the connection be reused
 	if resp.StatusCode/100 != 2 {
-		return statusError{resp.StatusCode, min(retryAfter(resp.Header.Get("Retry-After")), maxRetryAfter)}
+		return statusError{resp.StatusCode, min(retryAfter(resp.Header.Get("Retry-After")), maxRetryAfter), causeOf(response, req)}
 	}
 	return nil
+}
+
+var word = regexp.MustCompile(`[\pL\d]{3,}`)
+
+// causeOf returns a short error body, such as Slack's channel_not_found. A receiver may quote the
+// request, so each word of its URL and headers is masked.
+func causeOf(body []byte, req *http.Request) string {
+	const maxLen = 200
+	text, secret := strings.TrimSpace(string(body)), map[string]bool{}
+	if len(text) > maxLen || strings.HasPrefix(text, "<") {
+		return ""
+	}
+	for _, w := range word.FindAllString(fmt.Sprintln(req.URL, req.URL.Path, req.URL.Query(), req.Header), -1) {
+		secret[strings.ToLower(w)] = true
+	}
+	return line.Of(word.ReplaceAllStringFunc(text, func(w string) string {
+		// A long word may be an encoded secret.
+		if secret[strings.ToLower(w)] || len(w) > 16 {
+			return "***"
+		}
+		return w
+	}), maxLen)
 }
 
 func (r *receiver) sign(header http.Header, id string, body []byte) error {

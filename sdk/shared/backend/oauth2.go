@@ -83,7 +83,8 @@ func (o *OAuth2) transport(next http.RoundTripper) (http.RoundTripper, error) {
 		req = req.Clone(req.Context())
 		token.SetAuthHeader(req)
 		resp, err := next.RoundTrip(req)
-		if err == nil && resp.StatusCode == http.StatusUnauthorized {
+		// Some servers return 403 for an expired token, and a token need not state its expiry.
+		if err == nil && (resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden && token.Expiry.IsZero()) {
 			cached.CompareAndSwap(token, nil)
 		}
 		return resp, err
