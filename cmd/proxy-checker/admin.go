@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"net/http"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/prometheus/client_golang/prometheus"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 )
@@ -24,7 +25,7 @@ func (c *checker) notReady() string {
 		return "draining: the checker is shutting down"
 	case len(missing) > 0:
 		return fmt.Sprintf("required probes are not ready: %v", missing)
-	case !c.session.Connected():
+	case !c.session.Connected() && !c.session.Idle():
 		return "no task stream from the control plane"
 	}
 	return ""

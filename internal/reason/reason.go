@@ -30,6 +30,7 @@ const (
 	NoSettings       Reason = "no_settings" // an old host ignored every setting of a policy
 	NoCompareGate    Reason = "no_compare_gate"
 	UnknownAction    Reason = "unknown_action"
+	NothingToCheck   Reason = "nothing_to_check" // the checker is registered, but no probe is configured
 )
 
 // WarningKey is the gRPC trailer or HTTP header with a warning about a call that succeeded.
@@ -50,6 +51,7 @@ var releasedTexts = []struct {
 	{codes.Unavailable, unaudited + ": store: no space left", StoreFull},
 	{codes.Unavailable, unaudited, StoreUnusable},
 	{codes.Unavailable, "store: no space left", StoreFull},
+	{codes.Unavailable, "nothing to check", NothingToCheck},
 	{codes.Unauthenticated, "the client certificate has expired; reconnect with a new one", StaleCertificate},
 	{codes.Unauthenticated, "the client certificate is no longer trusted; reconnect with a new one", StaleCertificate},
 	{codes.ResourceExhausted, "no proxy is free, healthy and valid for long enough; matching proxies are being drained", ProxiesDraining},

@@ -14,9 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/reason"
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -25,6 +22,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/dodona-project/dodona/internal/reason"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
 	"github.com/dodona-project/dodona/plugins/probe"
 )
@@ -80,6 +81,7 @@ type Session struct {
 	tasks     chan *controlplanev1.CheckTask
 	done      chan result
 	connected atomic.Bool
+	idle      atomic.Bool
 	link      link
 
 	hosts []*grpc.ClientConn // since Run
@@ -102,6 +104,9 @@ func New(c Config) *Session {
 
 // Connected reports whether the control plane has this checker on a stream.
 func (s *Session) Connected() bool { return s.connected.Load() }
+
+// Idle reports whether the host closed the last stream because it has nothing to check.
+func (s *Session) Idle() bool { return s.idle.Load() }
 
 // Run works until ctx ends. Then no task is begun any more, those under way end within
 // limit, and what they saw is reported, if the control plane takes it within a second
@@ -174,6 +179,7 @@ func (s *Session) stay(ctx context.Context) error {
 	for wait := leastWait; ; {
 		began := time.Now()
 		err := s.once(ctx, s.api())
+		s.idle.Store(reason.Of(err) == reason.NothingToCheck)
 		s.connected.Store(false)
 		if ctx.Err() != nil || errors.Is(err, errFatal) {
 			return err
