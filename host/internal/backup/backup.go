@@ -1,11 +1,13 @@
-// Package backup writes and reads the part of a backup that holds the audit archive: Magic, a
-// tar stream of segments/CHAIN/FILE, and the SHA-256 of both. The embedded store and package
-// hoststore call it.
+// Package backup writes and reads the part of a backup that holds a host's files: Magic, a tar
+// stream of segments/CHAIN/FILE, an optional second one of cluster plugin artifacts, and the
+// SHA-256 of all that. Readers up to 0.3.0 stop after the first stream. The embedded store and
+// package hoststore call it.
 package backup
 
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -21,9 +23,12 @@ import (
 // Magic begins the archive.
 const Magic = "dodona archive 1\n"
 
-const root = "segments"
+const (
+	root      = "segments"
+	artifacts = "cluster-plugins/_artifacts"
+)
 
-// Write streams the archive of a data directory. Segment files are immutable, so the
+// Write streams the archive of a data directory. Its files are immutable, so the
 // host may be running.
 func Write(w io.Writer, dataDir string) error {
 	sum := sha256.New()
@@ -31,12 +36,14 @@ func Write(w io.Writer, dataDir string) error {
 	if _, err := io.WriteString(body, Magic); err != nil {
 		return err
 	}
-	tw := tar.NewWriter(body)
-	if err := add(tw, os.DirFS(dataDir), root, 0); err != nil {
-		return err
-	}
-	if err := tw.Close(); err != nil {
-		return err
+	for _, dir := range []string{root, artifacts} {
+		if _, err := os.Stat(filepath.Join(dataDir, dir)); dir == artifacts && errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		tw := tar.NewWriter(body)
+		if err := cmp.Or(add(tw, os.DirFS(dataDir), dir, strings.Count(dir, "/")), tw.Close()); err != nil {
+			return err
+		}
 	}
 	_, err := w.Write(sum.Sum(nil))
 	return err
@@ -62,7 +69,8 @@ func add(tw *tar.Writer, dir fs.FS, name string, depth int) (err error) {
 		}
 		return err
 	}
-	if depth != 2 || !info.Mode().IsRegular() {
+	incomplete := path.Dir(name) == artifacts && path.Ext(name) != ""
+	if depth != 2 || incomplete || !info.Mode().IsRegular() {
 		return nil
 	}
 	f, err := dir.Open(name)
@@ -84,7 +92,7 @@ func HasMagic(r io.ReaderAt, offset int64) bool {
 	return string(buf[:n]) == Magic
 }
 
-// Verify checks an archive and counts its files.
+// Verify checks an archive and counts its audit files.
 func Verify(r *io.SectionReader) (files int, err error) {
 	n := r.Size() - sha256.Size
 	if n < int64(len(Magic)) || !HasMagic(r, 0) {
@@ -101,8 +109,8 @@ func Verify(r *io.SectionReader) (files int, err error) {
 	if !bytes.Equal(have, want) {
 		return 0, errors.New("the audit archive is corrupt or truncated: it does not match its checksum")
 	}
-	err = each(r, func(*tar.Header, *io.SectionReader) error { files++; return nil })
-	return files, err
+	index, err := Index(r)
+	return len(index), err
 }
 
 func digest(r io.Reader) ([]byte, error) {
@@ -112,7 +120,14 @@ func digest(r io.Reader) ([]byte, error) {
 }
 
 func each(r *io.SectionReader, fn func(*tar.Header, *io.SectionReader) error) error {
-	body := io.NewSectionReader(r, int64(len(Magic)), r.Size())
+	body := io.NewSectionReader(r, int64(len(Magic)), r.Size()-int64(len(Magic))-sha256.Size)
+	if err := eachInStream(body, root+"/*/*", fn); err != nil {
+		return err
+	}
+	return eachInStream(body, artifacts+"/*", fn)
+}
+
+func eachInStream(body *io.SectionReader, pattern string, fn func(*tar.Header, *io.SectionReader) error) error {
 	tr := tar.NewReader(body)
 	for {
 		h, err := tr.Next()
@@ -122,7 +137,7 @@ func each(r *io.SectionReader, fn func(*tar.Header, *io.SectionReader) error) er
 		if err != nil {
 			return err
 		}
-		if ok, _ := path.Match(root+"/*/*", h.Name); !ok || !fs.ValidPath(h.Name) || h.Typeflag != tar.TypeReg || h.Size > r.Size() {
+		if ok, _ := path.Match(pattern, h.Name); !ok || !fs.ValidPath(h.Name) || h.Typeflag != tar.TypeReg || h.Size > body.Size() {
 			return fmt.Errorf("the audit archive contains %.200q, which is not a segment file", h.Name)
 		}
 		offset, _ := body.Seek(0, io.SeekCurrent) // tar does not read ahead
@@ -132,10 +147,15 @@ func each(r *io.SectionReader, fn func(*tar.Header, *io.SectionReader) error) er
 	}
 }
 
-// Index returns the files of a verified archive by name.
+// Index returns the audit files of a verified archive by name.
 func Index(r *io.SectionReader) (map[string]*io.SectionReader, error) {
 	files := map[string]*io.SectionReader{}
-	return files, each(r, func(h *tar.Header, content *io.SectionReader) error { files[h.Name] = content; return nil })
+	return files, each(r, func(h *tar.Header, content *io.SectionReader) error {
+		if path.Dir(h.Name) != artifacts {
+			files[h.Name] = content
+		}
+		return nil
+	})
 }
 
 // Extract durably adds the files of a verified archive to a data directory. An
@@ -144,7 +164,10 @@ func Extract(r *io.SectionReader, dataDir string) error {
 	dirs := map[string]bool{dataDir: true}
 	err := each(r, func(h *tar.Header, content *io.SectionReader) error {
 		name := filepath.Join(dataDir, filepath.FromSlash(h.Name))
-		dirs[filepath.Dir(name)], dirs[filepath.Join(dataDir, root)] = true, true
+		dirs[filepath.Dir(name)], dirs[filepath.Dir(filepath.Dir(name))] = true, true
+		if path.Dir(h.Name) == artifacts {
+			h.ModTime = time.Now() // a host deletes an old artifact whose pin is not restored yet
+		}
 		return extractFile(name, content, h.ModTime)
 	})
 	if err != nil {

@@ -34,7 +34,7 @@ This needs dona-host next to dona or on PATH.
 
 To restore a Redis dump, install it as appendonly.aof and start the server. If a host reports
 a foreign store, run "dona store adopt" against it. Restoring an --archive-only backup adds its
-segments to the data directory and changes nothing else.`,
+segments and cluster plugins to the data directory and changes nothing else.`,
 		Args: cliapp.Args("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if dir == "" && config == "" {

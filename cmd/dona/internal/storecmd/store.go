@@ -157,10 +157,11 @@ func backupCommand(a *cliapp.App) *cobra.Command {
 		Use:   "backup FILE",
 		Short: "Back up the embedded store and the audit archive of a running host",
 		Long: `Back up the embedded store of a running host to a new file. The backup includes the
-latest durable write and the archived audit segments. The file appears only when it is
-complete, with mode 0600. Copy the CA key and the attestation key separately.
+latest durable write, the archived audit segments and the cluster plugins. The file
+appears only when it is complete, with mode 0600. Copy the CA key, the attestation key
+and the plugin signing keys separately.
 If segments are corrupt or missing, the file is still written and the exit code is 1.
-For Redis, run redis-cli --rdb FILE, then use --archive-only.`,
+For Redis, run redis-cli --rdb FILE or take your provider's snapshot, then use --archive-only.`,
 		Args: cliapp.Args("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := os.Lstat(args[0]); err == nil {
@@ -183,7 +184,7 @@ For Redis, run redis-cli --rdb FILE, then use --archive-only.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&archiveOnly, "archive-only", false, "back up only the host's archived audit segments")
+	cmd.Flags().BoolVar(&archiveOnly, "archive-only", false, "back up only the host's archived audit segments and cluster plugins")
 	return cmd
 }
 
