@@ -55,9 +55,29 @@ func TestAnalysisCommands(t *testing.T) {
 		}
 	}
 
-	installScript(t, dir, `echo "${DONA_CHECK_CANARY_ADDRESSES-withheld}"`, external.Command{Name: "c", Networks: loopback4})
-	if got := evaluate(t.Context(), false); !strings.Contains(got, "PASS exit code 0: withheld") {
-		t.Errorf("a repeated check with endpoints outside its networks gives %s", got)
+	const loop = `for a in $DONA_CHECK_CANARY_ADDRESSES; do exit 2; done`
+	for script, want := range map[string]string{loop: "MISSING endpoint [::1]:2 is outside", `env | grep ADDRESS || echo withheld`: "PASS exit code 0: withheld"} {
+		installScript(t, dir, script, external.Command{Name: "c", Networks: loopback4})
+		if got := evaluate(t.Context(), false); !strings.Contains(got, want) {
+			t.Errorf("%s with endpoints outside its networks: got %q, want %q", script, got, want)
+		}
+	}
+	past := timestamppb.New(time.Unix(1030, 0))
+	for _, c := range []struct {
+		script string
+		until  *timestamppb.Timestamp
+		want   string
+	}{
+		{loop, nil, "MISSING no endpoint"},
+		{loop + "; echo $DONA_CHECK_TO", past, "MISSING command c tests running endpoints"},
+		{"date", past, "MISSING command c would read current data"},
+		{"echo $DONA_CHECK_TO", past, "PASS exit code 0: 1030"},
+	} {
+		installScript(t, dir, c.script, external.Command{Name: "c"})
+		m, err := analysis.New(h).Evaluate(t.Context(), "exec", &pluginv1.EvaluateRequest{Query: &donav1.AnalysisQuery{Name: "c", NoMaxValue: true, TimeoutMs: 60_000}, ReplayUntil: c.until})
+		if got := fmt.Sprintln(m.Verdict, m.Detail, err); !strings.Contains(got, c.want) {
+			t.Errorf("%s without addresses: got %q, want %q", c.script, got, c.want)
+		}
 	}
 
 	installScript(t, dir, `[ "${DONA_CHECK_COMPARISON_FILE+set}" ] && grep -o '"requests":15' "$DONA_CHECK_COMPARISON_FILE" || echo absent`, external.Command{Name: "c"})

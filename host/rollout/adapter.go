@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/structpb"
 
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
@@ -88,7 +90,19 @@ func (a *overPlugins) Available(provider string) error {
 	return err
 }
 
+// errBackend marks a failure in a preflight that may pass, and so does not prevent the start.
+var errBackend = errors.New("its backend fails")
+
 func (a *overPlugins) Preflight(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) error {
+	if f, ok := a.facade.(*analysis.Facade); ok {
+		switch m := f.PreflightResult(ctx, provider, req); {
+		case m.Invalid:
+			return errors.New(m.Detail)
+		case m.Failed && !strings.Contains(m.Detail, "timed out"): // a preflight has less time than a measurement
+			return fmt.Errorf("%w: %s", errBackend, m.Detail)
+		}
+		return nil
+	}
 	if f, ok := a.facade.(preflighter); ok {
 		return f.Preflight(ctx, provider, req)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 // GateName is the name under which status and audit show the built-in gate.
@@ -104,6 +105,7 @@ type Query struct {
 	Timeout  time.Duration
 
 	interval     time.Duration
+	delay        time.Duration
 	initialDelay time.Duration
 	failureLimit uint32
 	firstStep    int
@@ -144,8 +146,10 @@ type Result struct {
 	Wall    time.Time // the same instant on the wall clock, for people
 	Took    Measurement
 
-	host  string // that measured
-	final bool   // the step may be waiting for it; not stored
+	host     string               // that measured
+	final    bool                 // the step may be waiting for it; not stored
+	overtime bool                 // the step's time was up; not stored
+	values   *pluginv1.ValueRange // of all measurements in the step
 
 	// A later run of a check that runs once, if one is in flight.
 	runningSince time.Time // wall clock

@@ -52,7 +52,7 @@ func loadResults(tx store.ReadTx, service string, r *statev1.Rollout) ([]Result,
 func resultOf(run *statev1.QueryRun, now time.Time) (r Result) {
 	if m := run.Result; m != nil {
 		r = Result{
-			Rollout: run.RolloutId, Step: int(m.StepIndex), Began: fromMS(m.BeganMs), Wall: fromMS(m.BeganUnixMs), host: m.HostId,
+			Rollout: run.RolloutId, Step: int(m.StepIndex), Began: fromMS(m.BeganMs), Wall: fromMS(m.BeganUnixMs), host: m.HostId, values: m.Values,
 			Took: Measurement{
 				Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
 				State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
@@ -70,7 +70,8 @@ func (c *Controller) owns(run *statev1.QueryRun, claimed Result) bool {
 	return run.Owner == c.o.HostID && run.ClaimedMs == toMS(claimed.Began)
 }
 
-func (r Result) stored() *statev1.QueryResult {
+// stored returns the record that replaces last, which may be nil.
+func (r Result) stored(last *statev1.QueryResult) *statev1.QueryResult {
 	m := r.Took
 	if len(m.State) > keptState || m.privateState {
 		m.State = nil
@@ -78,7 +79,7 @@ func (r Result) stored() *statev1.QueryResult {
 	return &statev1.QueryResult{
 		HostId: r.host, StepIndex: uint32(r.Step), BeganMs: toMS(r.Began), BeganUnixMs: toMS(r.Wall),
 		Verdict: donav1.Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: line(m.Detail), Evidence: m.Evidence,
-		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
+		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest, Values: r.extendRange(last),
 	}
 }
 
@@ -132,7 +133,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		}
 		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
 		result.final = q.once() || run.ClaimedMs < toMS(s.timeUp)
-		result.Took.State = state
+		result.Took.State, result.overtime = state, !s.timeUp.IsZero()
 		if len(state) == 0 && run.Owner == c.o.HostID {
 			state = local
 		}
@@ -168,7 +169,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		case last.GetHostId() == c.o.HostID || tx.Now().Sub(fromMS(last.GetBeganMs())) > q.fresh() && tx.Now().Sub(fromMS(next.DueMs)) > 3*c.o.Tick:
 			// No host is measuring: report why, and leave the claim open.
 			result.Took.Verdict, result.Took.Detail = Missing, "plugin: "+c.unavailable(q.Provider, unavailable)
-			next.Result = result.stored()
+			next.Result = result.stored(last)
 		default:
 			return nil
 		}
@@ -204,7 +205,7 @@ func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result R
 			wait = max(wait, min(maxBackoff, max(minRetry, q.interval)<<min(run.Failures-promptRetries, 5)))
 		}
 		regular := max(wait, minRetry, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))
-		run.Result, run.EarliestMs, run.DueMs = result.stored(), toMS(tx.Now().Add(wait)), toMS(tx.Now().Add(regular))
+		run.Result, run.EarliestMs, run.DueMs = result.stored(run.Result), toMS(tx.Now().Add(wait)), toMS(tx.Now().Add(regular))
 		return store.Save(tx, runKey(key.service, key.query), run)
 	})
 	return wait, err

@@ -227,7 +227,7 @@ func (s State) timeToPromotion(e Evidence) time.Duration {
 	}
 	var left time.Duration
 	for step := s.Step; step < len(s.Plan.Steps); step++ {
-		duration, limit := s.Plan.duration(step), s.Plan.evidenceWait()
+		duration, limit := s.Plan.durationWithDelay(step), s.Plan.evidenceWait()
 		if step == s.Step {
 			duration, limit = s.timeLeft(), limit-s.Dwell
 		}

@@ -372,6 +372,9 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 		return next, store.Save(tx, recordKey(service), next)
 	}
+	if err := c.recordStep(tx, service, s, d); err != nil {
+		return nil, err
+	}
 	if err := c.o.Service.PutWeights(tx, service, split(d.Next), d.Next.ID); err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 	}
 	keys := []string{recordKey(service), countsKey(service), openKey(service), standbyClockKey(service), acceptedKey(service), trialKey(service)}
 	if r.GetId() != "" {
-		keys = append(keys, comparisonKey(service, r.GetId()))
+		keys = append(keys, comparisonKey(service, r.GetId()), stepsKey(service, r.GetId()))
 	}
 	for query := range limits.AnalysisQueries {
 		keys = append(keys, runKey(service, query))

@@ -9,14 +9,15 @@ import (
 	"time"
 	"unicode"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/querylint"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
 
@@ -111,7 +112,11 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	if q.once() {
 		callCtx, release = c.holdClaim(ctx, key, q, result)
 	}
-	if result.Took, err = c.call(callCtx, req, q.Timeout); err != nil {
+	call := c.call
+	if result.overtime && q.delay > 0 && querylint.ReadsPeriod(req.Query) {
+		call = c.callWithRecent
+	}
+	if result.Took, err = call(callCtx, req, q.Timeout); err != nil {
 		err = cmp.Or(context.Cause(callCtx), err)
 	}
 	release()
@@ -129,7 +134,24 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	}
 }
 
-// request builds the plugin's input for the current step.
+// stepRequest builds the input that all checks of the current step share.
+func (c *Controller) stepRequest(tx store.ReadTx, service string, r *statev1.Rollout, counts *statev1.StepCounts) (_ *pluginv1.EvaluateRequest, err error) {
+	plan := planOf(r.GetSpec())
+	req := &pluginv1.EvaluateRequest{
+		RolloutId: r.GetId(), Service: service, CanaryVariant: plan.Canary, StableVariant: plan.Stable,
+		StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
+		StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
+		Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
+		StepDuration: durationpb.New(plan.duration(int(r.GetStepIndex()))),
+	}
+	if !running(r) { // before the first step
+		req.StepPercent, req.StepStartedAt = 0, timestamppb.New(c.o.WallClock().Add(fromMS(r.GetCreatedMs()).Sub(tx.Now())))
+	}
+	req.Comparison, err = c.loadComparison(tx, service, r)
+	return req, err
+}
+
+// request builds the input of one check for the current step. Its query is not expanded yet.
 func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, state []byte) (*pluginv1.EvaluateRequest, error) {
 	counts, err := loadCounts(tx, key.service, r)
 	if err != nil {
@@ -139,22 +161,12 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	if err != nil {
 		return nil, err
 	}
-	plan, q := planOf(r.GetSpec()), asked(r.GetSpec(), key.query)
-	req := &pluginv1.EvaluateRequest{
-		InstanceId: fmt.Sprintf("%s:%d", r.GetId(), key.query),
-		RolloutId:  r.GetId(), Service: key.service, Query: q,
-		CanaryVariant: r.GetSpec().GetCanaryVariant(), StableVariant: r.GetSpec().GetStableVariant(),
-		StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
-		StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
-		Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
-		State: state, StepDuration: durationpb.New(plan.duration(int(r.GetStepIndex()))),
-	}
-	if !running(r) { // before the first step
-		req.StepPercent, req.StepStartedAt = 0, timestamppb.New(c.o.WallClock().Add(fromMS(r.GetCreatedMs()).Sub(tx.Now())))
-	}
-	if req.Comparison, err = c.loadComparison(tx, key.service, r); err != nil {
+	req, err := c.stepRequest(tx, key.service, r, counts)
+	if err != nil {
 		return nil, err
 	}
+	plan, q := planOf(r.GetSpec()), asked(r.GetSpec(), key.query)
+	req.InstanceId, req.Query, req.State = fmt.Sprintf("%s:%d", r.GetId(), key.query), q, state
 	if comparison.IsGate(q) && r.GetControlSplit() {
 		req.StepPercent = controlShare / perPercent
 	}
@@ -170,7 +182,6 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	if w := req.Canary; q.GetProvider() == sequentialProvider && (rate{w.Errors, w.Requests}).value() <= plan.errorLimit() {
 		w.Requests += traffic.canaryOpen.streams()
 	}
-	c.expandQuery(req)
 	return req, nil
 }
 
@@ -180,10 +191,11 @@ func (c *Controller) expandQuery(req *pluginv1.EvaluateRequest) {
 	req.Query.Query, _ = backend.Expand(req.Query.Query, backend.Placeholders(req, c.o.WallClock()), nil)
 }
 
-// call asks the provider, for no longer than the query's own timeout and slack.
+// call expands the query and evaluates it, within the query's timeout and slack.
 func (c *Controller) call(ctx context.Context, req *pluginv1.EvaluateRequest, timeout time.Duration) (m Measurement, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+slack)
 	defer cancel()
+	c.expandQuery(req)
 	m, err = c.o.Analyzer.Evaluate(ctx, req.GetQuery().GetProvider(), req)
 	verdict := "error"
 	if err == nil {

@@ -71,7 +71,7 @@ func trimHistory(tx store.Tx, service string, keep int) error {
 		return err
 	}
 	for _, e := range entries[:max(0, len(entries)-keep)] {
-		if err := cmp.Or(tx.Delete(seriesKey(service, e.Member)), tx.Delete(comparisonKey(service, e.Member))); err != nil {
+		if err := cmp.Or(tx.Delete(seriesKey(service, e.Member)), tx.Delete(comparisonKey(service, e.Member)), tx.Delete(stepsKey(service, e.Member))); err != nil {
 			return err
 		}
 		if err := purge.Member(tx, historyIndex(service), historyKey(service, ""), e.Member); err != nil {

@@ -118,7 +118,7 @@ func planOf(spec *donav1.StartRolloutRequest) Plan {
 			Max: q.GetMaxValue(), HasMax: !q.GetNoMaxValue(), MaxGiven: !q.GetNoMaxValue() && q.GetMaxValue() != 0,
 			Min: q.GetMinValue(), HasMin: hasMin(q),
 			initialDelay: seconds(q.GetInitialDelaySeconds()), failureLimit: q.GetFailureLimit(), firstStep: int(q.GetSkipSteps()),
-			when: q.GetWhen(), advisory: q.GetAdvisory(),
+			when: q.GetWhen(), advisory: q.GetAdvisory(), delay: seconds(q.GetDelaySeconds()),
 		})
 	}
 	return p

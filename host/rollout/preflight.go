@@ -3,15 +3,20 @@ package rollout
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 const (
@@ -21,15 +26,16 @@ const (
 )
 
 // preflight tries each deciding query once and returns an error if a backend rejects one.
-// An unreachable backend is not an error: the rollout will hold.
-func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequest) error {
+// Any other failure of a backend is a warning, at the query's index: the rollout will hold.
+func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequest) (warnings []string, err error) {
 	p, ok := c.o.Analyzer.(preflighter)
 	if !ok {
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout+slack)
 	defer cancel()
 	errs := make([]error, len(req.GetAnalysis()))
+	warnings = make([]string, len(errs))
 	var trials sync.WaitGroup
 	for i := range errs {
 		q := asked(req, i)
@@ -44,11 +50,44 @@ func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequ
 				StepStartedAt: timestamppb.New(c.o.WallClock().Add(-time.Minute)),
 			}
 			c.expandQuery(trial)
-			if err := p.Preflight(ctx, q.Provider, trial); err != nil {
+			if err := p.Preflight(ctx, q.Provider, trial); errors.Is(err, errBackend) {
+				warnings[i] = fmt.Sprintf("check %s will hold the rollout while %s", q.Name, line(err.Error()))
+			} else if err != nil {
 				errs[i] = refusal.Field(fmt.Sprintf("analysis[%d]", i), "failed its preflight on host %s: %s", c.o.HostID, line(err.Error()))
 			}
 		})
 	}
 	trials.Wait()
-	return cmp.Or(errs...)
+	return warnings, cmp.Or(errs...)
+}
+
+// Warnings describes the checks whose backend failed in the preflight.
+func (p *Prepared) Warnings() []string { return withoutEmpty(slices.Clone(p.warnings)) }
+
+// CheckWarnings describes likely mistakes in the checks of a service's template and live rollout.
+func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []string, err error) {
+	var r statev1.Rollout
+	var template *donav1.StartRolloutRequest
+	if c.variants != nil {
+		if template, err = c.variants.RolloutTemplate(tx, service); errors.Is(err, store.ErrDamaged) {
+			err = nil // dona store check reports it
+		}
+	}
+	if err = cmp.Or(err, loadOptional(tx, recordKey(service), &r)); !phaseOf(r.State).Live() {
+		r.Reset()
+	}
+	for _, q := range slices.Concat(template.GetAnalysis(), r.Spec.GetAnalysis()) {
+		warnings = append(warnings, querylint.DelayWarning(q))
+	}
+	for i, warning := range r.PreflightWarnings {
+		if r.StepIndex == 0 && (i >= len(r.Analysis) || r.Analysis[i].Verdict == donav1.Verdict_VERDICT_MISSING) {
+			warnings = append(warnings, warning)
+		}
+	}
+	slices.Sort(warnings)
+	return withoutEmpty(slices.Compact(warnings)), err
+}
+
+func withoutEmpty(lines []string) []string {
+	return slices.DeleteFunc(lines, func(line string) bool { return line == "" })
 }

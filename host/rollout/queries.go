@@ -107,6 +107,9 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 			c = s.adjustComparison(c, e)
 		case q.Provider == sequentialProvider:
 			c = s.waiveWithoutTraffic(s.adjustSequential(c, e), e)
+		case s.tooEarly(q, c, now):
+			c = c.waitingFor("the step's data may take %s to appear: %s", q.delay, c.Detail)
+			c.noData = false
 		case q.advisory:
 			// The count keeps a transient breach visible in the step's audit entry.
 			if failed = countBreach(failed, c); failed.GetCount() > 0 && !q.once() {

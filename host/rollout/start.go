@@ -56,7 +56,8 @@ type Prepared struct {
 	req  *donav1.StartRolloutRequest
 	away error // a plugin could not say whether it takes its query
 
-	crashesSinceMS int64 // an automatic rollout also counts crashes from before its start
+	warnings       []string // from the preflight, by query
+	crashesSinceMS int64    // an automatic rollout also counts crashes from before its start
 
 	replaced, begun *statev1.Rollout // what the last Start wrote; nil = nothing
 }
@@ -87,10 +88,11 @@ func (c *Controller) prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if err != nil {
 		return nil, err
 	}
-	if err := c.preflight(ctx, req); err != nil {
+	warnings, err := c.preflight(ctx, req)
+	if err != nil {
 		return nil, err
 	}
-	return &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: req, away: away}, nil
+	return &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: req, away: away, warnings: warnings}, nil
 }
 
 // Check says why Start would refuse at this revision; nil when it would not.
@@ -334,7 +336,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	service := spec.GetService()
 	now := toMS(tx.Now())
 	r := &statev1.Rollout{
-		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1,
+		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1, PreflightWarnings: p.warnings,
 		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
 		FallbackVariant: fallbackFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
 	}

@@ -6,9 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -51,7 +52,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	}
 	for i, step := range r.GetSpec().GetSchedule() {
 		st.Schedule = append(st.Schedule, &donav1.RolloutStep{
-			BasisPoints: step.GetBasisPoints(), Seconds: uint32(s.Plan.duration(i).Seconds()), Approval: step.GetApproval(),
+			BasisPoints: step.GetBasisPoints(), Seconds: uint32(s.Plan.durationWithDelay(i).Seconds()), Approval: step.GetApproval(),
 		})
 	}
 	if !s.StepStarted.IsZero() {
@@ -150,7 +151,7 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	}
 	left := s.timeLeft()
 	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), percent(s.share()),
-		(s.Dwell - s.unmeasured).Round(100*time.Millisecond), s.Plan.duration(s.Step), left.Round(100*time.Millisecond))
+		(s.Dwell - s.unmeasured).Round(100*time.Millisecond), s.Plan.durationWithDelay(s.Step), left.Round(100*time.Millisecond))
 	if s.Phase == Paused {
 		b.WriteString(" (timer stopped)")
 	}

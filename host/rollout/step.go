@@ -82,7 +82,7 @@ func (s State) share() uint32 {
 
 // timeLeft is how much longer the step must be observed.
 func (s State) timeLeft() time.Duration {
-	return max(0, s.Plan.duration(s.Step)-(s.Dwell-s.unmeasured))
+	return max(0, s.Plan.durationWithDelay(s.Step)-(s.Dwell-s.unmeasured))
 }
 
 func (s State) last() bool { return s.Step == len(s.Plan.Steps)-1 }
@@ -190,7 +190,7 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 			d.move(Resumed, Progressing, "evidence", "all checks pass again")
 		}
 	case n.firstResultsPending(lacking, now):
-	case len(lacking) > 0 && n.Dwell >= s.Plan.duration(s.Step):
+	case len(lacking) > 0 && n.Dwell >= s.Plan.durationWithDelay(s.Step):
 		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+clip(listMissing(d.Missing), maxReason))
 	case n.timeLeft() > 0, len(d.Missing) > 0, !n.measuredToEnd(e.Results):
 	case s.retriesFullShare(e.Traffic):

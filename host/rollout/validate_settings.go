@@ -129,6 +129,7 @@ func checkStatuses(field string, statuses []string, overridden []limits.StatusRa
 func checkTolerances(at string, q *donav1.AnalysisQuery, steps int) error {
 	bounds := []upperBound{
 		{at + ".initial_delay_seconds", q.GetInitialDelaySeconds(), limits.MaxStepSeconds},
+		{at + ".delay_seconds", q.GetDelaySeconds(), limits.MaxQueryIntervalSeconds},
 		{at + ".failure_limit", q.GetFailureLimit(), maxFailureLimit},
 		{at + ".skip_steps", q.GetSkipSteps(), uint32(steps - 1)},
 	}
@@ -151,6 +152,8 @@ func checkWhen(at string, q *donav1.AnalysisQuery) error {
 		return refusal.Field(at+".advisory", "is not supported for the sequential provider, which replaces the error gate")
 	case when != continuous && q.GetIntervalSeconds() != 0:
 		return refusal.Field(at+".interval_seconds", "has no effect on a check that runs once")
+	case when != continuous && q.GetDelaySeconds() != 0:
+		return refusal.Field(at+".delay_seconds", "has no effect on a check that runs once")
 	case when == beforeTraffic && q.GetInitialDelaySeconds() != 0:
 		return refusal.Field(at+".initial_delay_seconds", "has no effect on a check that runs before traffic")
 	case when == beforeTraffic && q.GetSkipSteps() != 0:

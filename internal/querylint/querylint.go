@@ -1,10 +1,11 @@
-// Package querylint finds likely mistakes in the placeholders of rollout checks, for the host and
+// Package querylint finds likely mistakes in the queries of rollout checks, for the host and
 // the CLI. It is separate from inputlint, because the SDK must not import package backend.
 package querylint
 
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -14,7 +15,9 @@ import (
 
 // RejectsUnknownPlaceholders reports whether an analysis provider has no use for {{name}} in a
 // query. Any other provider may have a template language of its own.
-func RejectsUnknownPlaceholders(provider string) bool {
+func RejectsUnknownPlaceholders(provider string) bool { return queriesBackend(provider) }
+
+func queriesBackend(provider string) bool {
 	return cmp.Or(provider, "prometheus") == "prometheus" || provider == "http-json"
 }
 
@@ -28,4 +31,36 @@ func CheckWarning(q *donav1.AnalysisQuery) string {
 		return fmt.Sprintf("check %s: placeholders in url are not expanded; the request body has the service and its variants", q.GetName())
 	}
 	return ""
+}
+
+// TextSettings are the settings in which the prometheus and http-json providers expand placeholders.
+var TextSettings = []string{"numerator", "denominator", "url", "body"}
+
+var (
+	periodPlaceholder = regexp.MustCompile(`\{\{\s*(elapsed|from)\w*\s*\}\}`)
+	// lateBackend matches the URLs of backends that are at least 30 s behind by default.
+	lateBackend = regexp.MustCompile(`:8428\b|:8481/select|datadoghq\.|newrelic\.com|dynatrace\.com|amazonaws\.com|googleapis\.com`)
+)
+
+// Text joins the texts of a check that may contain placeholders.
+func Text(q *donav1.AnalysisQuery) string {
+	text := q.GetQuery()
+	for _, key := range TextSettings {
+		text += "\n" + q.GetConfig().GetFields()[key].GetStringValue()
+	}
+	return text
+}
+
+// ReadsPeriod reports whether a built-in provider queries a backend for the time since the step began.
+func ReadsPeriod(q *donav1.AnalysisQuery) bool {
+	return queriesBackend(q.GetProvider()) && periodPlaceholder.MatchString(Text(q))
+}
+
+// DelayWarning returns advice for a deciding check that evidently lacks a delay, or "".
+func DelayWarning(q *donav1.AnalysisQuery) string {
+	late := queriesBackend(q.GetProvider()) && lateBackend.MatchString(q.GetPrometheusUrl()+q.GetConfig().GetFields()["url"].GetStringValue())
+	if q.GetDelaySeconds() > 0 || q.GetAdvisory() || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED || !late && !ReadsPeriod(q) {
+		return ""
+	}
+	return fmt.Sprintf("check %s has no delay, so a step can pass before its data appears; set delay (--query-delay) to the time that the backend lags", q.GetName())
 }

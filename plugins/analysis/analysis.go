@@ -112,7 +112,7 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		StepIndex: req.GetStepIndex(), StepPercent: req.GetStepPercent(), StepStartedAt: req.GetStepStartedAt(),
 		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
 		CanaryAddresses: req.GetCanaryAddresses(), StableAddresses: req.GetStableAddresses(), StepDuration: req.GetStepDuration(),
-		Comparison: req.GetComparison(),
+		Comparison: req.GetComparison(), ReplayUntil: req.GetReplayUntil(), DryRun: req.GetDryRun(),
 	}
 	var reply *pluginv1.EvaluateReply
 	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -156,15 +156,20 @@ func (f *Facade) Available(plugin string) error {
 // Preflight tries a query, if the plugin supports that, and returns an error only if
 // the query can never succeed as it is.
 func (f *Facade) Preflight(ctx context.Context, plugin string, req *pluginv1.EvaluateRequest) error {
-	if !f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, wire.CapabilityPreflight) {
-		return nil
-	}
-	req = proto.CloneOf(req)
-	req.Preflight = true
-	if m, _ := f.Evaluate(ctx, plugin, req); m.Invalid {
+	if m := f.PreflightResult(ctx, plugin, req); m.Invalid {
 		return errors.New(m.Detail)
 	}
 	return nil
+}
+
+// PreflightResult returns the measurement behind Preflight. It is zero if there is none.
+func (f *Facade) PreflightResult(ctx context.Context, plugin string, req *pluginv1.EvaluateRequest) (m Measurement) {
+	if f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, wire.CapabilityPreflight) {
+		req = proto.CloneOf(req)
+		req.Preflight = true
+		m, _ = f.Evaluate(ctx, plugin, req) // the rollout reports an unavailable plugin
+	}
+	return m
 }
 
 // OwnVerdict reports whether the plugin decides PASS and BREACH itself, so that

@@ -100,6 +100,12 @@ func Preflight() Option {
 	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityPreflight) }
 }
 
+// Replay declares that an analysis can evaluate a past step, for dona rollout replay. It must use
+// only the request, or read its backend only up to req.ReplayUntil when that is set.
+func Replay() Option {
+	return func(p *Plugin) { p.abilities = append(p.abilities, wire.CapabilityReplay) }
+}
+
 // Analysis defines an analysis plugin from a function. See [Plugin] for name and version.
 func Analysis(name, version string, evaluate AnalysisFunc, options ...Option) *Plugin {
 	return AnalysisOf(name, version, evaluate, options...)

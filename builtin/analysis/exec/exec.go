@@ -57,8 +57,19 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	if err == nil {
 		err = limitAddresses(cmd, req, values)
 	}
+	if err == nil && req.GetReplayUntil() != nil {
+		err = checkReplayable(cmd)
+	}
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error(), Permanent: true}, nil)
+	}
+	if len(req.GetCanaryAddresses()) == 0 { // a test that loops over no address would pass
+		// This also verifies the program in a preflight, which has no addresses.
+		if uses, err := cmd.Uses("canary_address"); err != nil {
+			return fetch.Missing(&fetch.Failure{Text: err.Error(), Permanent: true}, nil)
+		} else if uses && !req.GetPreflight() {
+			return fetch.Missing(fmt.Errorf("no endpoint: command %s uses the canary's addresses, and there are none", cmd.Name), nil)
+		}
 	}
 	if req.GetPreflight() {
 		return &pluginv1.EvaluateReply{}
@@ -85,15 +96,28 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 const maxLogged = 4 << 10
 
 // limitAddresses keeps a command that was installed with --network from calling, and sending
-// its secrets to, endpoints elsewhere. A test, or a command with addresses in its arguments,
-// gets an error. Any other command runs without the addresses in values.
+// its secrets to, endpoints elsewhere. Only a command that has no use for addresses, such as a
+// query of a metrics API, still runs, without them.
 func limitAddresses(cmd command.Command, req *pluginv1.EvaluateRequest, values map[string]string) error {
-	isAddress := func(text string) bool { return strings.Contains(text, "_address") }
-	err := checkNetworks(cmd, slices.Concat(req.GetCanaryAddresses(), req.GetStableAddresses()))
-	if err == nil || req.GetQuery().GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED || slices.ContainsFunc(cmd.Args, isAddress) {
-		return err
+	outside := checkNetworks(cmd, slices.Concat(req.GetCanaryAddresses(), req.GetStableAddresses()))
+	if outside == nil || req.GetQuery().GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED {
+		return outside
 	}
-	maps.DeleteFunc(values, func(name, _ string) bool { return isAddress(name) })
+	if uses, err := cmd.Uses("canary_address", "stable_address"); err != nil || uses {
+		return cmp.Or(err, outside)
+	}
+	maps.DeleteFunc(values, func(name, _ string) bool { return strings.Contains(name, "_address") })
+	return nil
+}
+
+// checkReplayable returns an error for a command that can only measure the present.
+func checkReplayable(cmd command.Command) error {
+	if uses, err := cmd.Uses("canary_address", "stable_address"); err != nil || uses {
+		return cmp.Or(err, fmt.Errorf("command %s tests running endpoints", cmd.Name))
+	}
+	if uses, err := cmd.Uses("to", "requests", "errors", "comparison_file"); err != nil || !uses {
+		return cmp.Or(err, fmt.Errorf("command %s would read current data: it uses neither DONA_CHECK_TO nor the step's evidence", cmd.Name))
+	}
 	return nil
 }
 

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 )
 
@@ -16,15 +18,19 @@ import (
 // status for errors that may pass.
 var invalidMetricsQL = regexp.MustCompile(`unparsed data|unknown func|invalid regexp`)
 
-// ask sends one instant query, at the server's own now, and returns the raw
-// body. The error's text begins with the reason; a body may come with it.
-func ask(ctx context.Context, base, query string) (raw []byte, err error) {
+// ask sends one instant query and returns the raw body. If at is nil, the server uses its own
+// clock. The error's text begins with the reason; a body may come with it.
+func ask(ctx context.Context, base, query string, at *timestamppb.Timestamp) (raw []byte, err error) {
 	u, err := url.Parse(base)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, errors.New("unreachable: prometheus_url is not an http:// or https:// URL")
 	}
 	u = u.JoinPath("api/v1/query")
-	u.RawQuery = url.Values{"query": {query}}.Encode()
+	params := url.Values{"query": {query}}
+	if at != nil {
+		params.Set("time", fmt.Sprintf("%d.%03d", at.Seconds, at.Nanos/1e6))
+	}
+	u.RawQuery = params.Encode()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return nil, errors.New("unreachable: cannot build a request from prometheus_url")
@@ -34,17 +40,15 @@ func ask(ctx context.Context, base, query string) (raw []byte, err error) {
 	if f, ok := errors.AsType[*fetch.Failure](err); ok && f.Status == http.StatusUnprocessableEntity && invalidMetricsQL.Match(raw) {
 		f.Text, f.Permanent = "invalid query: the server returned 422", true
 	}
-	if err != nil {
-		err = fmt.Errorf("%w%s", err, said(raw))
+	if err == nil {
+		return raw, nil
 	}
-	return raw, err
+	return raw, fetch.WithCause(err, reportedError(raw), raw)
 }
 
-// said is what a server's error answer says of itself, if it does.
-func said(raw []byte) string {
+// reportedError returns the error in a response that has the API's own format, or "".
+func reportedError(raw []byte) string {
 	_, err := readSeries(raw, true)
-	if text, ok := strings.CutPrefix(fmt.Sprint(err), "bad body: the server reported "); ok {
-		return ": " + text
-	}
-	return ""
+	_, text, _ := strings.Cut(fmt.Sprint(err), "bad body: the server reported ")
+	return text
 }

@@ -9,9 +9,9 @@ import (
 	"math"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
@@ -53,17 +53,17 @@ func Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Eva
 		values := backend.Placeholders(req, time.Now())
 		config.Numerator, _ = backend.Expand(config.Numerator, values, nil)
 		config.Denominator, _ = backend.Expand(config.Denominator, values, nil)
-		return ratio(ctx, q, config, req.GetPreflight()), nil
+		return ratio(ctx, req, config), nil
 	}
-	points, raw, err := config.query(ctx, q, q.GetQuery())
+	points, raw, err := config.query(ctx, req, q.GetQuery())
 	if err != nil {
 		return fetch.Missing(err, raw), nil
 	}
 	return config.reply(q, points, raw), nil
 }
 
-func (c Config) query(ctx context.Context, q *donav1.AnalysisQuery, promQL string) (points []point, raw []byte, err error) {
-	if raw, err = ask(ctx, q.GetPrometheusUrl(), promQL); err == nil {
+func (c Config) query(ctx context.Context, req *pluginv1.EvaluateRequest, promQL string) (points []point, raw []byte, err error) {
+	if raw, err = ask(ctx, req.GetQuery().GetPrometheusUrl(), promQL, req.GetReplayUntil()); err == nil {
 		points, err = readSeries(raw, c.AllowPartial)
 	}
 	return points, raw, err
@@ -101,8 +101,8 @@ func (c Config) Check() error {
 // ratio evaluates the paired form. A healthy service has no error series at
 // all, so an absent numerator is 0; without traffic nothing is known, so an
 // absent or small denominator is MISSING.
-func ratio(ctx context.Context, q *donav1.AnalysisQuery, config Config, preflight bool) *pluginv1.EvaluateReply {
-	lower, lowerRaw, err := config.query(ctx, q, config.Denominator)
+func ratio(ctx context.Context, req *pluginv1.EvaluateRequest, config Config) *pluginv1.EvaluateReply {
+	lower, lowerRaw, err := config.query(ctx, req, config.Denominator)
 	if err != nil {
 		err = fmt.Errorf("denominator: %w", err)
 	} else if len(lower) == 1 {
@@ -110,14 +110,14 @@ func ratio(ctx context.Context, q *donav1.AnalysisQuery, config Config, prefligh
 	}
 	if err != nil {
 		reply := fetch.Missing(err, lowerRaw)
-		if preflight && !reply.BackendError { // there is no traffic yet, but the numerator must be valid
-			if _, raw, err := config.query(ctx, q, config.Numerator); err != nil {
+		if req.GetPreflight() && !reply.BackendError { // there is no traffic yet, but the numerator must be valid
+			if _, raw, err := config.query(ctx, req, config.Numerator); err != nil {
 				return fetch.Missing(fmt.Errorf("numerator: %w", err), raw)
 			}
 		}
 		return reply
 	}
-	upper, upperRaw, err := config.query(ctx, q, config.Numerator)
+	upper, upperRaw, err := config.query(ctx, req, config.Numerator)
 	both := bytes.Join([][]byte{upperRaw, lowerRaw}, []byte("\n"))
 	if err != nil && !errors.Is(err, errNoSeries) {
 		return fetch.Missing(fmt.Errorf("numerator: %w", err), both)
@@ -126,5 +126,9 @@ func ratio(ctx context.Context, q *donav1.AnalysisQuery, config Config, prefligh
 	if err != nil {
 		return fetch.Missing(err, both)
 	}
-	return config.reply(q, ratios, both)
+	reply := config.reply(req.GetQuery(), ratios, both)
+	if len(upper) == 0 && req.GetDryRun() && reply.HasValue {
+		reply.Detail = "the numerator matched no series and counts as 0; check its spelling"
+	}
+	return reply
 }

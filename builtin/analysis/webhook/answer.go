@@ -19,6 +19,7 @@ type answer struct {
 	value    float64        // finite
 	hasValue bool
 	detail   string
+	replayed bool // the endpoint has honored replay_until
 }
 
 var verdicts = map[string]donav1.Verdict{
@@ -96,6 +97,10 @@ func (a *answer) set(d *json.Decoder, key string) error {
 	case "value":
 		v, err := value[float64](d, key, "a finite number") // what JSON can write is finite, or out of range
 		a.value, a.hasValue = v, err == nil
+		return err
+	case "replayed":
+		v, err := value[bool](d, key, "a boolean")
+		a.replayed = v
 		return err
 	case "detail":
 		v, err := value[string](d, key, "a string")

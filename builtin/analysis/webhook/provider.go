@@ -47,6 +47,9 @@ func Evaluate(ctx context.Context, config Config, req *pluginv1.EvaluateRequest)
 		return fetch.Missing(fmt.Errorf("another step: the response is for step %d of rollout %.32q, expected step %d of %q",
 			a.step, a.rollout, req.GetStepIndex(), req.GetRolloutId()), raw)
 	}
+	if req.GetReplayUntil() != nil && !a.replayed {
+		return fetch.Missing(&fetch.Failure{Text: `the response lacks "replayed": true, so the endpoint may have read current data`, Permanent: true}, raw)
+	}
 	return &pluginv1.EvaluateReply{Verdict: a.verdict, Value: a.value, HasValue: a.hasValue,
 		Detail: detail(a), Evidence: fetch.Evidence(raw)}
 }
@@ -84,5 +87,6 @@ func ask(ctx context.Context, config Config, req *pluginv1.EvaluateRequest) ([]b
 	r.Header = header
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Accept", "application/json")
-	return fetch.OK(r, "endpoint")
+	raw, err := fetch.OK(r, "endpoint")
+	return raw, fetch.WithCause(err, "", raw)
 }

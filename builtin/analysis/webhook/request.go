@@ -23,7 +23,9 @@ type (
 		Canary  windowJSON `json:"canary"`
 		Stable  windowJSON `json:"stable"`
 
-		Comparison map[string]any `json:"comparison,omitempty"` // only with the compare gate, and since the first step
+		Comparison  map[string]any `json:"comparison,omitempty"` // only with the compare gate, and since the first step
+		DryRun      bool           `json:"dry_run,omitempty"`
+		ReplayUntil string         `json:"replay_until,omitempty"` // RFC 3339
 	}
 	stepJSON struct {
 		Index   uint32 `json:"index"`
@@ -65,7 +67,10 @@ func body(req *pluginv1.EvaluateRequest) ([]byte, error) {
 		Stable: windowOf(req.GetStableVariant(), req.GetStable()),
 	}
 	b.Canary.Addresses, b.Stable.Addresses = req.GetCanaryAddresses(), req.GetStableAddresses()
-	b.Comparison = evidence.Comparison(req)
+	b.Comparison, b.DryRun = evidence.Comparison(req), req.GetDryRun()
+	if at := req.GetReplayUntil(); at != nil {
+		b.ReplayUntil = at.AsTime().Format(time.RFC3339Nano)
+	}
 	if at := req.GetStepStartedAt(); at != nil {
 		b.Step.Started = at.AsTime().Format(time.RFC3339Nano)
 	}

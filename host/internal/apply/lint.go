@@ -34,5 +34,8 @@ func (p *plan) lintRules(key string, file strict.Value) {
 func (p *plan) lintChecks() {
 	for _, q := range p.doc.rollout.GetAnalysis() {
 		p.suspect(querylint.CheckWarning(q), "rollout")
+		if advice := querylint.DelayWarning(q); advice != "" {
+			p.warn("%s", advice)
+		}
 	}
 }

@@ -190,6 +190,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"max", upper.with(notNull), "Upper bound of the result."},
 		{"timeout", duration(&q.TimeoutMs, time.Millisecond, limits.MaxTestTimeoutMS*time.Millisecond), "Timeout of one measurement. Default: 3s, at most 1m. For a check that runs once: 5m, at most 30m."},
 		{"interval", duration(&q.IntervalSeconds, time.Second, limits.MaxQueryIntervalSeconds*time.Second), "Time between measurements. Default: 1s."},
+		{"delay", secondsOrZero(&q.DelaySeconds, limits.MaxQueryIntervalSeconds*time.Second), "How long an event takes to appear in the backend. Each step lasts that much longer."},
 		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, maxStep), "Time before the first measurement."},
 		{"failure_limit", count(&q.FailureLimit), "Breaching measurements tolerated per step."},
 		{"skip_steps", count(&q.SkipSteps), "Leading steps in which the check does not apply."},

@@ -518,7 +518,7 @@ type ChangePluginPinRequest_Install struct {
 }
 
 type ChangePluginPinRequest_Rollback struct {
-	Rollback string `protobuf:"bytes,2,opt,name=rollback,proto3,oneof"` // the plugin's name
+	Rollback string `protobuf:"bytes,2,opt,name=rollback,proto3,oneof"` // NAME for the previous version, or NAME@VERSION
 }
 
 type ChangePluginPinRequest_Remove struct {
@@ -535,6 +535,7 @@ type ChangePluginPinReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Applied       bool                   `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"` // if false, the pin is unchanged and plugin describes the trial
 	Plugin        *ClusterPlugin         `protobuf:"bytes,2,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // from the trial of a version that was pinned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -583,6 +584,13 @@ func (x *ChangePluginPinReply) GetPlugin() *ClusterPlugin {
 	return nil
 }
 
+func (x *ChangePluginPinReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type ClusterPlugin struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Kind            string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -591,6 +599,7 @@ type ClusterPlugin struct {
 	PreviousVersion string                 `protobuf:"bytes,4,opt,name=previous_version,json=previousVersion,proto3" json:"previous_version,omitempty"` // the target of a rollback
 	KeyId           string                 `protobuf:"bytes,5,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
 	Members         []*PluginMember        `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`
+	OlderVersions   []string               `protobuf:"bytes,7,rep,name=older_versions,json=olderVersions,proto3" json:"older_versions,omitempty"` // further targets of a rollback, most recently used first
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -663,6 +672,13 @@ func (x *ClusterPlugin) GetKeyId() string {
 func (x *ClusterPlugin) GetMembers() []*PluginMember {
 	if x != nil {
 		return x.Members
+	}
+	return nil
+}
+
+func (x *ClusterPlugin) GetOlderVersions() []string {
+	if x != nil {
+		return x.OlderVersions
 	}
 	return nil
 }
@@ -761,6 +777,7 @@ type PluginPin struct {
 	Previous      *SignedPlugin          `protobuf:"bytes,5,opt,name=previous,proto3" json:"previous,omitempty"`
 	Removed       bool                   `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"`                      // only this makes a member remove the plugin
 	ChangedMs     int64                  `protobuf:"varint,7,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"` // store clock
+	Older         []*SignedPlugin        `protobuf:"bytes,8,rep,name=older,proto3" json:"older,omitempty"`                           // before previous, most recently used first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -844,6 +861,13 @@ func (x *PluginPin) GetChangedMs() int64 {
 	return 0
 }
 
+func (x *PluginPin) GetOlder() []*SignedPlugin {
+	if x != nil {
+		return x.Older
+	}
+	return nil
+}
+
 // A trial or reload that every member performs once.
 type PluginTask struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -853,6 +877,7 @@ type PluginTask struct {
 	Trial         *SignedPlugin          `protobuf:"bytes,4,opt,name=trial,proto3" json:"trial,omitempty"` // absent for a reload
 	SkipMember    string                 `protobuf:"bytes,5,opt,name=skip_member,json=skipMember,proto3" json:"skip_member,omitempty"`
 	ExpiresMs     int64                  `protobuf:"varint,6,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"` // store clock
+	Force         bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                          // wrong results in the trial are only warnings
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -927,6 +952,13 @@ func (x *PluginTask) GetExpiresMs() int64 {
 		return x.ExpiresMs
 	}
 	return 0
+}
+
+func (x *PluginTask) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 type PluginReport struct {
@@ -1337,17 +1369,19 @@ const file_dona_v1_cluster_plugins_proto_rawDesc = "" +
 	"\brollback\x18\x02 \x01(\tH\x00R\brollback\x12\x18\n" +
 	"\x06remove\x18\x03 \x01(\tH\x00R\x06remove\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05forceB\b\n" +
-	"\x06change\"`\n" +
+	"\x06change\"|\n" +
 	"\x14ChangePluginPinReply\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\bR\aapplied\x12.\n" +
-	"\x06plugin\x18\x02 \x01(\v2\x16.dona.v1.ClusterPluginR\x06plugin\"\xc4\x01\n" +
+	"\x06plugin\x18\x02 \x01(\v2\x16.dona.v1.ClusterPluginR\x06plugin\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xeb\x01\n" +
 	"\rClusterPlugin\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\tR\aversion\x12)\n" +
 	"\x10previous_version\x18\x04 \x01(\tR\x0fpreviousVersion\x12\x15\n" +
 	"\x06key_id\x18\x05 \x01(\tR\x05keyId\x12/\n" +
-	"\amembers\x18\x06 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\"\xd1\x02\n" +
+	"\amembers\x18\x06 \x03(\v2\x15.dona.v1.PluginMemberR\amembers\x12%\n" +
+	"\x0eolder_versions\x18\a \x03(\tR\rolderVersions\"\xd1\x02\n" +
 	"\fPluginMember\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.dona.v1.PluginMember.StateR\x05state\x12\x18\n" +
@@ -1362,7 +1396,7 @@ const file_dona_v1_cluster_plugins_proto_rawDesc = "" +
 	"\fSTATE_FAILED\x10\x03\x12\x13\n" +
 	"\x0fSTATE_UNTRUSTED\x10\x04\x12\x14\n" +
 	"\x10STATE_OVERRIDDEN\x10\x05\x12\x15\n" +
-	"\x11STATE_UNCONFIRMED\x10\x06\"\xec\x01\n" +
+	"\x11STATE_UNCONFIRMED\x10\x06\"\x99\x02\n" +
 	"\tPluginPin\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1371,7 +1405,8 @@ const file_dona_v1_cluster_plugins_proto_rawDesc = "" +
 	"\bprevious\x18\x05 \x01(\v2\x15.dona.v1.SignedPluginR\bprevious\x12\x18\n" +
 	"\aremoved\x18\x06 \x01(\bR\aremoved\x12\x1d\n" +
 	"\n" +
-	"changed_ms\x18\a \x01(\x03R\tchangedMs\"\xb1\x01\n" +
+	"changed_ms\x18\a \x01(\x03R\tchangedMs\x12+\n" +
+	"\x05older\x18\b \x03(\v2\x15.dona.v1.SignedPluginR\x05older\"\xc7\x01\n" +
 	"\n" +
 	"PluginTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -1381,7 +1416,8 @@ const file_dona_v1_cluster_plugins_proto_rawDesc = "" +
 	"\vskip_member\x18\x05 \x01(\tR\n" +
 	"skipMember\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\"\xa8\x02\n" +
+	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\x12\x14\n" +
+	"\x05force\x18\a \x01(\bR\x05force\"\xa8\x02\n" +
 	"\fPluginReport\x12<\n" +
 	"\aplugins\x18\x01 \x03(\v2\".dona.v1.PluginReport.PluginsEntryR\aplugins\x126\n" +
 	"\x05tasks\x18\x02 \x03(\v2 .dona.v1.PluginReport.TasksEntryR\x05tasks\x1aQ\n" +
@@ -1473,31 +1509,32 @@ var file_dona_v1_cluster_plugins_proto_depIdxs = []int32{
 	0,  // 5: dona.v1.PluginMember.state:type_name -> dona.v1.PluginMember.State
 	1,  // 6: dona.v1.PluginPin.current:type_name -> dona.v1.SignedPlugin
 	1,  // 7: dona.v1.PluginPin.previous:type_name -> dona.v1.SignedPlugin
-	1,  // 8: dona.v1.PluginTask.trial:type_name -> dona.v1.SignedPlugin
-	19, // 9: dona.v1.PluginReport.plugins:type_name -> dona.v1.PluginReport.PluginsEntry
-	20, // 10: dona.v1.PluginReport.tasks:type_name -> dona.v1.PluginReport.TasksEntry
-	12, // 11: dona.v1.SyncPluginsRequest.report:type_name -> dona.v1.PluginReport
-	10, // 12: dona.v1.SyncPluginsReply.pins:type_name -> dona.v1.PluginPin
-	11, // 13: dona.v1.SyncPluginsReply.tasks:type_name -> dona.v1.PluginTask
-	21, // 14: dona.v1.ListProbeConfigsReply.configs:type_name -> dona.v1.ListProbeConfigsReply.ConfigsEntry
-	9,  // 15: dona.v1.PluginReport.PluginsEntry.value:type_name -> dona.v1.PluginMember
-	9,  // 16: dona.v1.PluginReport.TasksEntry.value:type_name -> dona.v1.PluginMember
-	22, // 17: dona.v1.ListProbeConfigsReply.ConfigsEntry.value:type_name -> google.protobuf.Struct
-	4,  // 18: dona.v1.ClusterPlugins.UploadPluginArtifact:input_type -> dona.v1.UploadPluginArtifactRequest
-	6,  // 19: dona.v1.ClusterPlugins.ChangePluginPin:input_type -> dona.v1.ChangePluginPinRequest
-	13, // 20: dona.v1.ClusterPlugins.SyncPlugins:input_type -> dona.v1.SyncPluginsRequest
-	15, // 21: dona.v1.ClusterPlugins.ReadPluginArtifact:input_type -> dona.v1.ReadPluginArtifactRequest
-	17, // 22: dona.v1.ClusterPlugins.ListProbeConfigs:input_type -> dona.v1.ListProbeConfigsRequest
-	5,  // 23: dona.v1.ClusterPlugins.UploadPluginArtifact:output_type -> dona.v1.UploadPluginArtifactReply
-	7,  // 24: dona.v1.ClusterPlugins.ChangePluginPin:output_type -> dona.v1.ChangePluginPinReply
-	14, // 25: dona.v1.ClusterPlugins.SyncPlugins:output_type -> dona.v1.SyncPluginsReply
-	16, // 26: dona.v1.ClusterPlugins.ReadPluginArtifact:output_type -> dona.v1.ReadPluginArtifactReply
-	18, // 27: dona.v1.ClusterPlugins.ListProbeConfigs:output_type -> dona.v1.ListProbeConfigsReply
-	23, // [23:28] is the sub-list for method output_type
-	18, // [18:23] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	1,  // 8: dona.v1.PluginPin.older:type_name -> dona.v1.SignedPlugin
+	1,  // 9: dona.v1.PluginTask.trial:type_name -> dona.v1.SignedPlugin
+	19, // 10: dona.v1.PluginReport.plugins:type_name -> dona.v1.PluginReport.PluginsEntry
+	20, // 11: dona.v1.PluginReport.tasks:type_name -> dona.v1.PluginReport.TasksEntry
+	12, // 12: dona.v1.SyncPluginsRequest.report:type_name -> dona.v1.PluginReport
+	10, // 13: dona.v1.SyncPluginsReply.pins:type_name -> dona.v1.PluginPin
+	11, // 14: dona.v1.SyncPluginsReply.tasks:type_name -> dona.v1.PluginTask
+	21, // 15: dona.v1.ListProbeConfigsReply.configs:type_name -> dona.v1.ListProbeConfigsReply.ConfigsEntry
+	9,  // 16: dona.v1.PluginReport.PluginsEntry.value:type_name -> dona.v1.PluginMember
+	9,  // 17: dona.v1.PluginReport.TasksEntry.value:type_name -> dona.v1.PluginMember
+	22, // 18: dona.v1.ListProbeConfigsReply.ConfigsEntry.value:type_name -> google.protobuf.Struct
+	4,  // 19: dona.v1.ClusterPlugins.UploadPluginArtifact:input_type -> dona.v1.UploadPluginArtifactRequest
+	6,  // 20: dona.v1.ClusterPlugins.ChangePluginPin:input_type -> dona.v1.ChangePluginPinRequest
+	13, // 21: dona.v1.ClusterPlugins.SyncPlugins:input_type -> dona.v1.SyncPluginsRequest
+	15, // 22: dona.v1.ClusterPlugins.ReadPluginArtifact:input_type -> dona.v1.ReadPluginArtifactRequest
+	17, // 23: dona.v1.ClusterPlugins.ListProbeConfigs:input_type -> dona.v1.ListProbeConfigsRequest
+	5,  // 24: dona.v1.ClusterPlugins.UploadPluginArtifact:output_type -> dona.v1.UploadPluginArtifactReply
+	7,  // 25: dona.v1.ClusterPlugins.ChangePluginPin:output_type -> dona.v1.ChangePluginPinReply
+	14, // 26: dona.v1.ClusterPlugins.SyncPlugins:output_type -> dona.v1.SyncPluginsReply
+	16, // 27: dona.v1.ClusterPlugins.ReadPluginArtifact:output_type -> dona.v1.ReadPluginArtifactReply
+	18, // 28: dona.v1.ClusterPlugins.ListProbeConfigs:output_type -> dona.v1.ListProbeConfigsReply
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_cluster_plugins_proto_init() }

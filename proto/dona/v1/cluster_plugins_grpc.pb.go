@@ -53,7 +53,7 @@ type ClusterPluginsClient interface {
 	//   - NOT_FOUND: the plugin is not pinned.
 	//   - ALREADY_EXISTS: the version has other contents, or the name has another kind.
 	//   - FAILED_PRECONDITION: this host does not trust the key, an upload is incomplete,
-	//     there is no previous version, or the plugin to remove is in use.
+	//     the version to roll back to is not kept, or the plugin to remove is in use.
 	//   - ABORTED: a later change of the same plugin replaced this one.
 	//   - RESOURCE_EXHAUSTED: there are too many plugins or changes in progress.
 	//
@@ -177,7 +177,7 @@ type ClusterPluginsServer interface {
 	//   - NOT_FOUND: the plugin is not pinned.
 	//   - ALREADY_EXISTS: the version has other contents, or the name has another kind.
 	//   - FAILED_PRECONDITION: this host does not trust the key, an upload is incomplete,
-	//     there is no previous version, or the plugin to remove is in use.
+	//     the version to roll back to is not kept, or the plugin to remove is in use.
 	//   - ABORTED: a later change of the same plugin replaced this one.
 	//   - RESOURCE_EXHAUSTED: there are too many plugins or changes in progress.
 	//

@@ -1018,7 +1018,7 @@ func (x *CheckedChain) GetHead() string {
 
 type BackupStoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ArchiveOnly   bool                   `protobuf:"varint,1,opt,name=archive_only,json=archiveOnly,proto3" json:"archive_only,omitempty"` // only this host's archived audit segments; also works with Redis
+	ArchiveOnly   bool                   `protobuf:"varint,1,opt,name=archive_only,json=archiveOnly,proto3" json:"archive_only,omitempty"` // only this host's archived audit segments and cluster plugins; also works with Redis
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

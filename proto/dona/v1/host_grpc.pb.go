@@ -136,7 +136,7 @@ type HostAdminClient interface {
 	// Audit: none.
 	CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreReply, error)
 	// Streams an online backup of the embedded store as of its latest durable commit,
-	// followed by the archived audit segments. The last chunk carries the digest;
+	// followed by the archived audit segments and the cluster plugins. The last chunk carries the digest;
 	// without it the backup is incomplete.
 	//
 	// Errors:
@@ -552,7 +552,7 @@ type HostAdminServer interface {
 	// Audit: none.
 	CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreReply, error)
 	// Streams an online backup of the embedded store as of its latest durable commit,
-	// followed by the archived audit segments. The last chunk carries the digest;
+	// followed by the archived audit segments and the cluster plugins. The last chunk carries the digest;
 	// without it the backup is incomplete.
 	//
 	// Errors:

@@ -47,8 +47,12 @@ type EvaluateRequest struct {
 	StableAddresses []string             `protobuf:"bytes,15,rep,name=stable_addresses,json=stableAddresses,proto3" json:"stable_addresses,omitempty"`
 	StepDuration    *durationpb.Duration `protobuf:"bytes,16,opt,name=step_duration,json=stepDuration,proto3" json:"step_duration,omitempty"` // the step's minimum duration
 	Comparison      *v1.Comparison       `protobuf:"bytes,17,opt,name=comparison,proto3" json:"comparison,omitempty"`                         // absent unless the rollout has the compare gate
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set only in a replay, which is sent only to plugins with the capability "replay": the end
+	// of the past step. Use it instead of the current time. A replay has no addresses.
+	ReplayUntil   *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=replay_until,json=replayUntil,proto3" json:"replay_until,omitempty"`
+	DryRun        bool                   `protobuf:"varint,19,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // the result decides no rollout: this is a dry run, a replay or an upgrade trial
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvaluateRequest) Reset() {
@@ -200,6 +204,20 @@ func (x *EvaluateRequest) GetComparison() *v1.Comparison {
 	return nil
 }
 
+func (x *EvaluateRequest) GetReplayUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ReplayUntil
+	}
+	return nil
+}
+
+func (x *EvaluateRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 // The calls to one variant that clients reported to the hosts.
 type Window struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -282,7 +300,7 @@ type EvaluateReply struct {
 	State      []byte               `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`                             // passed to the next call; at most 64 KiB
 	RetryAfter *durationpb.Duration `protobuf:"bytes,7,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"` // delay before the next call; at most 1 h
 	// The backend rejected the query or the credentials. In a preflight, this prevents
-	// the rollout from starting.
+	// the rollout from starting. In a replay, it means that the check cannot be replayed.
 	InvalidQuery bool `protobuf:"varint,8,opt,name=invalid_query,json=invalidQuery,proto3" json:"invalid_query,omitempty"`
 	// The backend is unreachable or failing, so the host backs off as after an error.
 	BackendError  bool `protobuf:"varint,9,opt,name=backend_error,json=backendError,proto3" json:"backend_error,omitempty"`
@@ -383,11 +401,237 @@ func (x *EvaluateReply) GetBackendError() bool {
 	return false
 }
 
+// The file that dona rollout list --save writes, as protobuf JSON.
+type RolloutRecords struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rollouts      []*RolloutRecord       `protobuf:"bytes,1,rep,name=rollouts,proto3" json:"rollouts,omitempty"` // newest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RolloutRecords) Reset() {
+	*x = RolloutRecords{}
+	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutRecords) ProtoMessage() {}
+
+func (x *RolloutRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutRecords.ProtoReflect.Descriptor instead.
+func (*RolloutRecords) Descriptor() ([]byte, []int) {
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RolloutRecords) GetRollouts() []*RolloutRecord {
+	if x != nil {
+		return x.Rollouts
+	}
+	return nil
+}
+
+// The evidence of a rollout that has ended.
+type RolloutRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	CanaryVariant string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
+	Outcome       v1.RolloutStatus_State `protobuf:"varint,3,opt,name=outcome,proto3,enum=dona.v1.RolloutStatus_State" json:"outcome,omitempty"`
+	Steps         []*StepRecord          `protobuf:"bytes,4,rep,name=steps,proto3" json:"steps,omitempty"`                           // in order; a step that was repeated appears again
+	LostSteps     uint32                 `protobuf:"varint,5,opt,name=lost_steps,json=lostSteps,proto3" json:"lost_steps,omitempty"` // steps that ran but are not in this record
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RolloutRecord) Reset() {
+	*x = RolloutRecord{}
+	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutRecord) ProtoMessage() {}
+
+func (x *RolloutRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutRecord.ProtoReflect.Descriptor instead.
+func (*RolloutRecord) Descriptor() ([]byte, []int) {
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RolloutRecord) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RolloutRecord) GetCanaryVariant() string {
+	if x != nil {
+		return x.CanaryVariant
+	}
+	return ""
+}
+
+func (x *RolloutRecord) GetOutcome() v1.RolloutStatus_State {
+	if x != nil {
+		return x.Outcome
+	}
+	return v1.RolloutStatus_State(0)
+}
+
+func (x *RolloutRecord) GetSteps() []*StepRecord {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *RolloutRecord) GetLostSteps() uint32 {
+	if x != nil {
+		return x.LostSteps
+	}
+	return 0
+}
+
+type StepRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Request       *EvaluateRequest       `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`                                                                         // as at the end of the step, without query, state and addresses
+	Values        map[string]*ValueRange `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // what the rollout's checks measured, by name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepRecord) Reset() {
+	*x = StepRecord{}
+	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepRecord) ProtoMessage() {}
+
+func (x *StepRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
+func (*StepRecord) Descriptor() ([]byte, []int) {
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *StepRecord) GetRequest() *EvaluateRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *StepRecord) GetValues() map[string]*ValueRange {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type ValueRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Min           float64                `protobuf:"fixed64,1,opt,name=min,proto3" json:"min,omitempty"`
+	Max           float64                `protobuf:"fixed64,2,opt,name=max,proto3" json:"max,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ValueRange) Reset() {
+	*x = ValueRange{}
+	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ValueRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ValueRange) ProtoMessage() {}
+
+func (x *ValueRange) ProtoReflect() protoreflect.Message {
+	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ValueRange.ProtoReflect.Descriptor instead.
+func (*ValueRange) Descriptor() ([]byte, []int) {
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ValueRange) GetMin() float64 {
+	if x != nil {
+		return x.Min
+	}
+	return 0
+}
+
+func (x *ValueRange) GetMax() float64 {
+	if x != nil {
+		return x.Max
+	}
+	return 0
+}
+
 var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x05\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9a\x06\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -411,7 +655,9 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\rstep_duration\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\fstepDuration\x123\n" +
 	"\n" +
 	"comparison\x18\x11 \x01(\v2\x13.dona.v1.ComparisonR\n" +
-	"comparison\"o\n" +
+	"comparison\x12=\n" +
+	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
+	"\adry_run\x18\x13 \x01(\bR\x06dryRun\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +
@@ -427,7 +673,27 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\vretry_after\x18\a \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12#\n" +
 	"\rinvalid_query\x18\b \x01(\bR\finvalidQuery\x12#\n" +
-	"\rbackend_error\x18\t \x01(\bR\fbackendError2L\n" +
+	"\rbackend_error\x18\t \x01(\bR\fbackendError\"F\n" +
+	"\x0eRolloutRecords\x124\n" +
+	"\brollouts\x18\x01 \x03(\v2\x18.plugin.v1.RolloutRecordR\brollouts\"\xca\x01\n" +
+	"\rRolloutRecord\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
+	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x126\n" +
+	"\aoutcome\x18\x03 \x01(\x0e2\x1c.dona.v1.RolloutStatus.StateR\aoutcome\x12+\n" +
+	"\x05steps\x18\x04 \x03(\v2\x15.plugin.v1.StepRecordR\x05steps\x12\x1d\n" +
+	"\n" +
+	"lost_steps\x18\x05 \x01(\rR\tlostSteps\"\xcf\x01\n" +
+	"\n" +
+	"StepRecord\x124\n" +
+	"\arequest\x18\x01 \x01(\v2\x1a.plugin.v1.EvaluateRequestR\arequest\x129\n" +
+	"\x06values\x18\x02 \x03(\v2!.plugin.v1.StepRecord.ValuesEntryR\x06values\x1aP\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.plugin.v1.ValueRangeR\x05value:\x028\x01\"0\n" +
+	"\n" +
+	"ValueRange\x12\x10\n" +
+	"\x03min\x18\x01 \x01(\x01R\x03min\x12\x10\n" +
+	"\x03max\x18\x02 \x01(\x01R\x03max2L\n" +
 	"\bAnalysis\x12@\n" +
 	"\bEvaluate\x12\x1a.plugin.v1.EvaluateRequest\x1a\x18.plugin.v1.EvaluateReplyB\x9e\x01\n" +
 	"\rcom.plugin.v1B\rAnalysisProtoP\x01Z9github.com/dodona-project/dodona/proto/plugin/v1;pluginv1\xa2\x02\x03PXX\xaa\x02\tPlugin.V1\xca\x02\tPlugin\\V1\xe2\x02\x15Plugin\\V1\\GPBMetadata\xea\x02\n" +
@@ -445,33 +711,46 @@ func file_plugin_v1_analysis_proto_rawDescGZIP() []byte {
 	return file_plugin_v1_analysis_proto_rawDescData
 }
 
-var file_plugin_v1_analysis_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_plugin_v1_analysis_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_plugin_v1_analysis_proto_goTypes = []any{
 	(*EvaluateRequest)(nil),       // 0: plugin.v1.EvaluateRequest
 	(*Window)(nil),                // 1: plugin.v1.Window
 	(*EvaluateReply)(nil),         // 2: plugin.v1.EvaluateReply
-	(*v1.AnalysisQuery)(nil),      // 3: dona.v1.AnalysisQuery
-	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
-	(*v1.Comparison)(nil),         // 6: dona.v1.Comparison
-	(v1.Verdict)(0),               // 7: dona.v1.Verdict
+	(*RolloutRecords)(nil),        // 3: plugin.v1.RolloutRecords
+	(*RolloutRecord)(nil),         // 4: plugin.v1.RolloutRecord
+	(*StepRecord)(nil),            // 5: plugin.v1.StepRecord
+	(*ValueRange)(nil),            // 6: plugin.v1.ValueRange
+	nil,                           // 7: plugin.v1.StepRecord.ValuesEntry
+	(*v1.AnalysisQuery)(nil),      // 8: dona.v1.AnalysisQuery
+	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
+	(*v1.Comparison)(nil),         // 11: dona.v1.Comparison
+	(v1.Verdict)(0),               // 12: dona.v1.Verdict
+	(v1.RolloutStatus_State)(0),   // 13: dona.v1.RolloutStatus.State
 }
 var file_plugin_v1_analysis_proto_depIdxs = []int32{
-	3, // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
-	4, // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
-	1, // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
-	1, // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
-	5, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
-	6, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
-	7, // 6: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
-	5, // 7: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
-	0, // 8: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
-	2, // 9: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
-	9, // [9:10] is the sub-list for method output_type
-	8, // [8:9] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	8,  // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
+	9,  // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
+	1,  // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
+	1,  // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
+	10, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
+	11, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
+	9,  // 6: plugin.v1.EvaluateRequest.replay_until:type_name -> google.protobuf.Timestamp
+	12, // 7: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
+	10, // 8: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
+	4,  // 9: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
+	13, // 10: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
+	5,  // 11: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
+	0,  // 12: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
+	7,  // 13: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
+	6,  // 14: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
+	0,  // 15: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
+	2,  // 16: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
+	16, // [16:17] is the sub-list for method output_type
+	15, // [15:16] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_analysis_proto_init() }
@@ -485,7 +764,7 @@ func file_plugin_v1_analysis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_plugin_v1_analysis_proto_rawDesc), len(file_plugin_v1_analysis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -178,7 +178,7 @@ type DescribeReply struct {
 	Kind           Kind                   `protobuf:"varint,3,opt,name=kind,proto3,enum=plugin.v1.Kind" json:"kind,omitempty"`
 	Summary        string                 `protobuf:"bytes,4,opt,name=summary,proto3" json:"summary,omitempty"`
 	ConfigSchema   string                 `protobuf:"bytes,5,opt,name=config_schema,json=configSchema,proto3" json:"config_schema,omitempty"`        // JSON Schema 2020-12; empty = no configuration
-	Capabilities   []string               `protobuf:"bytes,6,rep,name=capabilities,proto3" json:"capabilities,omitempty"`                            // "verdict", "preflight"
+	Capabilities   []string               `protobuf:"bytes,6,rep,name=capabilities,proto3" json:"capabilities,omitempty"`                            // "verdict", "preflight", "replay"
 	MaxConcurrency uint32                 `protobuf:"varint,7,opt,name=max_concurrency,json=maxConcurrency,proto3" json:"max_concurrency,omitempty"` // limit on concurrent calls, at most 1,024; 0 = 64
 	SdkVersion     string                 `protobuf:"bytes,8,opt,name=sdk_version,json=sdkVersion,proto3" json:"sdk_version,omitempty"`
 	unknownFields  protoimpl.UnknownFields

@@ -8,6 +8,7 @@ package statev1
 
 import (
 	v1 "github.com/dodona-project/dodona/proto/dona/v1"
+	v11 "github.com/dodona-project/dodona/proto/plugin/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -75,6 +76,7 @@ type Rollout struct {
 	Draw                *CohortDraw             `protobuf:"bytes,54,opt,name=draw,proto3" json:"draw,omitempty"`
 	FullShareFailures   uint32                  `protobuf:"varint,55,opt,name=full_share_failures,json=fullShareFailures,proto3" json:"full_share_failures,omitempty"` // compare gate: times that the canary looked worse while it had no control group
 	Accepted            []string                `protobuf:"bytes,56,rep,name=accepted,proto3" json:"accepted,omitempty"`                                               // PROMOTED: the differences that had been accepted
+	PreflightWarnings   []string                `protobuf:"bytes,57,rep,name=preflight_warnings,json=preflightWarnings,proto3" json:"preflight_warnings,omitempty"`    // by query; empty = its backend responded
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -455,6 +457,13 @@ func (x *Rollout) GetFullShareFailures() uint32 {
 func (x *Rollout) GetAccepted() []string {
 	if x != nil {
 		return x.Accepted
+	}
+	return nil
+}
+
+func (x *Rollout) GetPreflightWarnings() []string {
+	if x != nil {
+		return x.PreflightWarnings
 	}
 	return nil
 }
@@ -1246,6 +1255,7 @@ type QueryResult struct {
 	Plugin        string                 `protobuf:"bytes,11,opt,name=plugin,proto3" json:"plugin,omitempty"`
 	Version       string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`
 	Digest        string                 `protobuf:"bytes,13,opt,name=digest,proto3" json:"digest,omitempty"`
+	Values        *v11.ValueRange        `protobuf:"bytes,14,opt,name=values,proto3" json:"values,omitempty"` // of all measurements in this step
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1369,6 +1379,13 @@ func (x *QueryResult) GetDigest() string {
 		return x.Digest
 	}
 	return ""
+}
+
+func (x *QueryResult) GetValues() *v11.ValueRange {
+	if x != nil {
+		return x.Values
+	}
+	return nil
 }
 
 // trial/<service>: the comparison of a failing promoted variant with its standby.
@@ -1520,7 +1537,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"\xd6\x0f\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\x85\x10\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1583,7 +1600,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\bprevious\x185 \x01(\v2\x11.state.v1.RolloutR\bprevious\x12(\n" +
 	"\x04draw\x186 \x01(\v2\x14.state.v1.CohortDrawR\x04draw\x12.\n" +
 	"\x13full_share_failures\x187 \x01(\rR\x11fullShareFailures\x12\x1a\n" +
-	"\baccepted\x188 \x03(\tR\baccepted\">\n" +
+	"\baccepted\x188 \x03(\tR\baccepted\x12-\n" +
+	"\x12preflight_warnings\x189 \x03(\tR\x11preflightWarnings\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
@@ -1654,7 +1672,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\x12\x1f\n" +
 	"\vearliest_ms\x18\a \x01(\x03R\n" +
 	"earliestMs\x12&\n" +
-	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xf7\x02\n" +
+	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xa6\x03\n" +
 	"\vQueryResult\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -1670,7 +1688,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	" \x01(\fR\x05state\x12\x16\n" +
 	"\x06plugin\x18\v \x01(\tR\x06plugin\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x12\x16\n" +
-	"\x06digest\x18\r \x01(\tR\x06digest\"\xd4\x02\n" +
+	"\x06digest\x18\r \x01(\tR\x06digest\x12-\n" +
+	"\x06values\x18\x0e \x01(\v2\x15.plugin.v1.ValueRangeR\x06values\"\xd4\x02\n" +
 	"\fStandbyTrial\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1d\n" +
@@ -1721,6 +1740,7 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*CohortDraw)(nil),             // 18: state.v1.CohortDraw
 	(*v1.OpenCalls)(nil),           // 19: dona.v1.OpenCalls
 	(v1.Verdict)(0),                // 20: dona.v1.Verdict
+	(*v11.ValueRange)(nil),         // 21: plugin.v1.ValueRange
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
 	15, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
@@ -1747,13 +1767,14 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	10, // 21: state.v1.Bucket.calls:type_name -> state.v1.Histogram
 	12, // 22: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
 	20, // 23: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	14, // 24: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
-	14, // 25: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	21, // 24: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	14, // 25: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
+	14, // 26: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }

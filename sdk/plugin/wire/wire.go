@@ -31,6 +31,9 @@ const (
 	// rollout starts.
 	CapabilityPreflight = "preflight"
 
+	// CapabilityReplay is declared by an analysis that can evaluate a past step.
+	CapabilityReplay = "replay"
+
 	// OverdueTrailer is an optional trailer of Describe: the number of calls that are
 	// still running although they timed out or were canceled.
 	OverdueTrailer = "dona-overdue-calls"

@@ -22,7 +22,11 @@ var (
 
 // Placeholders returns the value of every {{name}} in the text of a check. The host expands them
 // in queries, and the built-in analysis plugins in their own settings. req may be nil.
+// In a replay, the end of the past step replaces now.
 func Placeholders(req *pluginv1.EvaluateRequest, now time.Time) map[string]string {
+	if until := req.GetReplayUntil(); until != nil {
+		now = until.AsTime()
+	}
 	from := req.GetStepStartedAt().AsTime()
 	elapsed := max(1, int64(math.Ceil(now.Sub(from).Seconds()))) // PromQL rejects an empty range
 	values := map[string]string{

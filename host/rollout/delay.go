@@ -1,0 +1,58 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+// A backend shows an event some time after it happened. A query's delay extends each step by
+// that time, so that the final measurement sees all of the step. The query still runs up to the
+// present: a breach counts as soon as it is visible, and plugins need not know about the delay.
+
+// durationWithDelay is how long a step is observed.
+func (p Plan) durationWithDelay(step int) time.Duration {
+	var delay time.Duration
+	for _, q := range p.Queries {
+		if step >= q.firstStep && !q.advisory {
+			delay = max(delay, q.delay)
+		}
+	}
+	return p.duration(step) + delay
+}
+
+// tooEarly reports whether the delay explains why a result is missing or too low.
+func (s State) tooEarly(q Query, c Check, now time.Time) bool {
+	tooLow := q.HasMin && c.HasValue && c.Value < q.Min
+	return q.delay > 0 && cmp.Or(c.Began, now).Sub(s.StepStarted) < q.delay && (c.Verdict == Missing || tooLow)
+}
+
+// callWithRecent is call for the end of a step. A query over the whole step would still pass
+// if its data had stopped halfway, so the same query must also find data within the delay.
+func (c *Controller) callWithRecent(ctx context.Context, req *pluginv1.EvaluateRequest, timeout time.Duration) (Measurement, error) {
+	delay, shortened := seconds(req.Query.DelaySeconds), proto.CloneOf(req)
+	shortened.StepStartedAt = timestamppb.New(c.o.WallClock().Add(-delay))
+	var recent Measurement
+	var recentErr error
+	var second sync.WaitGroup // both calls must finish within one claim
+	second.Go(func() { recent, recentErr = c.call(ctx, shortened, timeout) })
+	whole, err := c.call(ctx, req, timeout)
+	second.Wait()
+	// The bounds and min_denominator are meant for a whole step, so any value is enough.
+	empty := strings.Contains(recent.Detail, "no series:") || strings.Contains(recent.Detail, "no data:")
+	if err != nil || judged(req.Query, whole) != Pass || recentErr == nil && !recent.failed && !empty {
+		return whole, err
+	}
+	if empty {
+		recent.Detail = fmt.Sprintf("no data in the last %s: it has stopped, or the check's delay is too short", delay)
+	}
+	return recent, recentErr
+}
