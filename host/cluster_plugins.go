@@ -4,8 +4,10 @@ import (
 	"path/filepath"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/host/internal/evaluation"
 	"github.com/dodona-project/dodona/host/internal/loop"
 	"github.com/dodona-project/dodona/host/internal/pluginpins"
+	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/plugins/external"
 )
 
@@ -24,7 +26,7 @@ func (h *Host) openClusterPlugins() (err error) {
 func (h *Host) reloadSigningKeys(c *config.Config) { h.cluster.dir.SetKeys(c.PluginKeys) }
 
 // followPluginPins creates the pin service and returns the loop of this host's member.
-func (h *Host) followPluginPins() loop.Loop {
+func (h *Host) followPluginPins(probes *plugintrial.RecentProbes, checks *evaluation.Service) loop.Loop {
 	h.cluster.pins = &pluginpins.Service{
 		Store: h.store.Store, Audit: h.store.Audit, HostID: h.store.HostID, Dir: h.cluster.dir,
 		Hosts: h.store.Cluster.PeersWithin, PeerCredentials: h.identity.PeerCredentials(),
@@ -33,6 +35,7 @@ func (h *Host) followPluginPins() loop.Loop {
 	member := &external.Member{
 		Dir: h.cluster.dir, LocalDir: h.config.PluginDir, Host: h.plugins.Host, Reload: h.plugins.Reload,
 		Cluster: h.cluster.pins, Mirror: true, Logger: h.log.Named("cluster-plugins"),
+		Targets: []plugintrial.Source{probes, checks},
 	}
 	return loop.New("cluster plugins", member.Run)
 }

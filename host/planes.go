@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/internal/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/callers"
+	"github.com/dodona-project/dodona/host/internal/evaluation"
 	"github.com/dodona-project/dodona/host/internal/loop"
 	"github.com/dodona-project/dodona/host/internal/notify"
 	"github.com/dodona-project/dodona/host/internal/pluginadapter"
@@ -115,7 +116,8 @@ func (h *Host) wire() error {
 		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
 		Checks:   checks.Broker, Strategy: p.strategies.Validate, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
-		Alarms: h.alarms.BySource,
+		Alarms:      h.alarms.BySource,
+		Evaluations: &evaluation.Service{Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host},
 	}
 	tracker := callers.NewTracker(st.Store, st.HostID, plane.Exists)
 	control.Reports.Observe = tracker.Observe
@@ -142,7 +144,7 @@ func (h *Host) wire() error {
 		loop.Critical("deployments", deployments.Run),
 		loop.New("sharing", control.EndShutOut),
 		loop.New("planner", plans.Run),
-		h.followPluginPins(),
+		h.followPluginPins(&probes.Recent, control.Evaluations),
 		loop.New("checks", checks.Run),
 		loop.New("checker", checker.Run),
 		loop.New("pool", p.pool.Run),

@@ -148,29 +148,6 @@ func (s *supervisor) accepts(ctx context.Context, g *generation, uses []Instance
 	return nil
 }
 
-// Try starts file with the settings of id, checks that it becomes healthy and accepts
-// configs, and stops it. It closes file.Program and does not affect the serving process.
-// The plugin need not be known. An error names a rejected configuration by its ID.
-func (h *Host) Try(ctx context.Context, id ID, file File, configs []Instance) error {
-	if !h.started.Load() || h.stopping() {
-		file.close()
-		return fmt.Errorf("the host is not running: %w", ErrAway)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(h.ctx, cancel)()
-	s, ok := h.known(id)
-	if !ok {
-		s = &supervisor{host: h, id: id, logger: h.options.Logger.With("kind", string(id.Kind), "plugin", id.Name)}
-	}
-	g, err := start(ctx, s.launchOf(file))
-	if err != nil {
-		return err
-	}
-	defer g.discard()
-	return s.accepts(ctx, g, configs)
-}
-
 // Sync applies the catalog's current answer for a plugin immediately: it adds a new plugin,
 // reloads one whose file changed, and stops one that was removed.
 func (h *Host) Sync(ctx context.Context, id ID) error {

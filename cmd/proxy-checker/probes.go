@@ -8,14 +8,15 @@ import (
 	"sync"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/cmd/proxy-checker/internal/session"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/probe"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 const (
@@ -26,8 +27,9 @@ const (
 // probes are the probe plugins of this process. All of them are started, so that what is
 // announced has proved to work.
 type probes struct {
-	facade *probe.Facade
-	host   *plugins.Host
+	facade  *probe.Facade
+	host    *plugins.Host
+	targets plugintrial.RecentProbes
 
 	mu      sync.Mutex
 	ready   []*controlplanev1.ProbePlugin
@@ -67,7 +69,7 @@ func (p *probes) Changed() <-chan struct{} { return p.changed }
 // Check implements session.Prober.
 func (p *probes) Check(ctx context.Context, name string, config *structpb.Struct, req *pluginv1.CheckRequest) (probe.Observation, error) {
 	p.noteUse(name, config, req)
-	return p.facade.Check(ctx, name, config, req)
+	return p.targets.Check(ctx, p.facade, name, config, req)
 }
 
 // watch looks for probes that come, go and become ready, until ctx ends.

@@ -16,8 +16,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/hashicorp/go-hclog"
 	prom "github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
@@ -35,6 +33,7 @@ import (
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/fsck"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/evaluation"
 	"github.com/dodona-project/dodona/host/internal/pluginpins"
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/pool"
@@ -45,6 +44,8 @@ import (
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -212,9 +213,10 @@ func newEdge(t *testing.T, options ...option) *edge {
 		Store: st, Audit: ledger, Plane: plane, Sessions: sessions, Feeds: feeds, Rollouts: rollouts, Delivery: deliveries,
 		Attester: &audit.Attester{Store: actions, Log: ledger, Signer: newSigner(t)},
 		Reports:  service.NewReports(plane, rollouts, time.Now, metrics), Wall: time.Now, Stopping: stopping,
-		Checks:   checks,
-		Probe:    judge("probe", "http"),
-		Strategy: judge("strategy", "round-robin", "least-connections", "priority"),
+		Checks:      checks,
+		Evaluations: &evaluation.Service{Store: actions, Audit: ledger, Rollouts: rollouts},
+		Probe:       judge("probe", "http"),
+		Strategy:    judge("strategy", "round-robin", "least-connections", "priority"),
 	}
 	proxies := pool.New(pool.Options{Store: actions, Audit: ledger, HostID: "h1", MaxCounters: o.counters, Strategy: pool.PluginCheck(judge("strategy", "round-robin", "priority"))})
 	var issuer *identity.Issuer

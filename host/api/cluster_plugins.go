@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -76,7 +77,11 @@ func (s *clusterPluginServer) ChangePluginPin(ctx context.Context, req *donav1.C
 		case *donav1.ChangePluginPinRequest_Rollback:
 			field, name, change = "rollback", c.Rollback, s.pins.Rollback
 		}
-		if err := checkPluginName(field, name); err != nil {
+		plugin := name
+		if field == "rollback" {
+			plugin, _, _ = strings.Cut(name, "@")
+		}
+		if err := checkPluginName(field, plugin); err != nil {
 			return nil, err
 		}
 		return change(ctx, actor(ctx), name, req.Force)

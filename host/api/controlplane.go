@@ -6,12 +6,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/authz"
+	"github.com/dodona-project/dodona/host/internal/evaluation"
 	"github.com/dodona-project/dodona/host/internal/xds"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -21,6 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // ControlPlane serves dona.v1.ControlPlane. Its fields are set once, before the
@@ -34,6 +34,8 @@ type ControlPlane struct {
 	RedactConfig func(plugins.ID, *structpb.Struct) *structpb.Struct
 	// Alarms returns this host's alarms by source. Optional.
 	Alarms func() map[string][]string
+	// Evaluations runs checks without a rollout. Optional.
+	Evaluations *evaluation.Service
 
 	Store    store.Store
 	Audit    *audit.Log

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/dodona-project/dodona/host/audit"
@@ -19,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Plugins is what operators need of the plugins; *plugins.Host is one.
@@ -78,12 +78,14 @@ func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest)
 	if err = s.Plugins.Reload(ctx, id.Kind, id.Name); err != nil {
 		err = s.pluginRefused(ctx, id, err)
 		own.State, own.Detail = donav1.PluginMember_STATE_FAILED, err.Error()
+	} else {
+		own.Detail = s.Pins.Untrusted(ctx)
 	}
 	if reloading.Wait(); len(others) == 0 && err != nil || othersErr != nil {
 		return nil, cmp.Or(err, othersErr)
 	}
 	status, err := s.pluginStatus(ctx, id)
-	if err == nil && len(others) > 0 {
+	if err == nil && (len(others) > 0 || own.Detail != "") {
 		own.Version, status.Members = status.Version, append(others, own)
 		slices.SortFunc(status.Members, func(a, b *donav1.PluginMember) int { return cmp.Compare(a.Member, b.Member) })
 	}

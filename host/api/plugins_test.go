@@ -13,12 +13,13 @@ import (
 	"testing"
 	"time"
 
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 	"github.com/dodona-project/dodona/host/api"
 	"github.com/dodona-project/dodona/host/store"
@@ -285,6 +286,7 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.ClusterPlugins_UploadPluginArtifact_FullMethodName, // hashes a whole artifact
 			donav1.ClusterPlugins_ReadPluginArtifact_FullMethodName,
 			donav1.ClusterPlugins_ListProbeConfigs_FullMethodName, // reads every service
+			donav1.Evaluations_EvaluateChecks_FullMethodName,      // may run a load test
 		}, method) {
 			t.Errorf("%s may take %v: say here why", method, rule.Cap)
 		}

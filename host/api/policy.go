@@ -147,6 +147,13 @@ func pluginReload() Rule {
 	return r
 }
 
+// checkEvaluation has a low rate, because it queries backends, and time for a check that runs once.
+func checkEvaluation() Rule {
+	r := serviceFiles(Deployer)
+	r.Rate, r.Burst, r.Cap = 1, 30, 31*time.Minute
+	return r
+}
+
 // storeScan is for a slow call that reads the whole store.
 func storeScan() Rule {
 	r := admin()
@@ -252,6 +259,9 @@ var Policy = map[string]Rule{
 	donav1.Flags_ListFlagChanges_FullMethodName:   admin(Viewer, Deployer),
 	donav1.Flags_RevertFlag_FullMethodName:        admin(Deployer),
 	donav1.Flags_DeleteFlagHistory_FullMethodName: admin(),
+
+	donav1.Evaluations_EvaluateChecks_FullMethodName:    checkEvaluation(),
+	donav1.Evaluations_GetRolloutRecords_FullMethodName: admin(Viewer, Deployer),
 
 	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
 	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),

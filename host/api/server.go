@@ -117,6 +117,7 @@ func NewEdge(o Options) (*Edge, error) {
 	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
 	donav1.RegisterFlagsServer(both, &flagsServer{c: o.ControlPlane})
 	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))
+	donav1.RegisterEvaluationsServer(both, newEvaluationsServer(o.ControlPlane))
 	donav1.RegisterEndpointSyncServer(both, &syncServer{c: o.ControlPlane})
 	donav1.RegisterVariantsServer(both, &variantsServer{c: o.ControlPlane})
 	registerXDS(server, o.ControlPlane)

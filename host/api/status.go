@@ -63,6 +63,10 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		reply.PlanNote = plan.Note
+		checkWarnings, err := s.Rollouts.CheckWarnings(tx, name)
+		if err != nil {
+			return err
+		}
 		seq, hash, err := s.Audit.Head(tx, name)
 		if err != nil {
 			return err
@@ -76,7 +80,7 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if built, err = s.Plane.Build(tx, name, before); err != nil {
 			return err
 		}
-		reply.Config, reply.Warnings = withoutCookieKey(built.Config), built.Warnings(reply.Stats)
+		reply.Config, reply.Warnings = withoutCookieKey(built.Config), append(built.Warnings(reply.Stats), checkWarnings...)
 		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
 			return err
 		}

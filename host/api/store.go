@@ -100,6 +100,7 @@ func (s *HostAdmin) CheckStore(ctx context.Context, _ *donav1.CheckStoreRequest)
 		}
 		r.Problems, reply.Warnings = append(r.Problems, f.Problems...), f.Warnings
 	}
+	reply.Warnings = append(reply.Warnings, s.Pins.MissingArtifacts(ctx)...)
 	for _, p := range r.Problems[:min(len(r.Problems), fsck.MaxProblems)] {
 		reply.Problems = append(reply.Problems, rpcstatus.Truncate(p))
 	}
@@ -117,7 +118,7 @@ func (s *HostAdmin) BackupStore(req *donav1.BackupStoreRequest, stream donav1.Ho
 		write = s.Operate.BackupArchive
 	}
 	if write == nil {
-		return refusal.New(refusal.Precondition, "the store is on Redis; back it up with redis-cli --rdb FILE, then the audit archive with --archive-only; see docs/operations.md for the restore procedure")
+		return refusal.New(refusal.Precondition, "the store is on Redis; back it up with redis-cli --rdb FILE or your provider's snapshots, then the audit archive and cluster plugins with --archive-only; see docs/operations.md for the restore procedure")
 	}
 	if s.Archive != nil {
 		defer s.Archive.Pin()()
@@ -133,6 +134,7 @@ func (s *HostAdmin) BackupStore(req *donav1.BackupStoreRequest, stream donav1.Ho
 	if err := w.flush(); err != nil {
 		return err
 	}
+	found.Warnings = append(found.Warnings, s.Pins.MissingArtifacts(stream.Context())...)
 	return stream.Send(&donav1.BackupChunk{Digest: "sha256:" + hex.EncodeToString(w.sum.Sum(nil)), Problems: found.Problems, Warnings: found.Warnings})
 }
 

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
 const (
@@ -67,8 +69,8 @@ func (d *ClusterDir) Catalog() *Dir {
 	return d.catalog
 }
 
-// SetKeys replaces the trusted keys. Within seconds, the Member stops and removes the
-// plugins that none of them has signed.
+// SetKeys replaces the trusted keys. Within seconds, the Member stops the plugins that none of
+// them has signed. Their artifacts are kept while they are pinned.
 func (d *ClusterDir) SetKeys(keys []ed25519.PublicKey) {
 	if d != nil {
 		d.keys.Store(&keys)
@@ -82,6 +84,21 @@ func (d *ClusterDir) Verify(p *donav1.SignedPlugin) (*donav1.PluginManifest, err
 	}
 	_, err := lock.VerifyManifest(p, nil)
 	return nil, fmt.Errorf("%w (cluster plugins are off; adding the first key requires a restart)", err)
+}
+
+// Untrusted describes the pinned plugins that do not run because their key is not trusted, or
+// returns "".
+func (d *ClusterDir) Untrusted(pins []*donav1.PluginPin) string {
+	var names []string
+	for _, pin := range pins {
+		if _, err := d.Verify(pin.Current); errors.Is(err, lock.ErrUntrusted) {
+			names = append(names, pin.Name+" (key "+lock.KeyID(pin.Current.PublicKey)+")")
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return line.Of("stopped until their key is in plugins.signing_keys_file: "+strings.Join(names, ", "), maxDetail)
 }
 
 func (d *ClusterDir) path(elem ...string) string {
@@ -132,7 +149,7 @@ func (d *ClusterDir) installed(ctx context.Context, removed func(plugins.ID)) (m
 		in.plugin = new(donav1.SignedPlugin)
 		_ = proto.Unmarshal(data, in.plugin) // a corrupt one fails verification
 		if m, invalid := d.Verify(in.plugin); invalid != nil {
-			d.log.Warn("removing an untrusted cluster plugin", "plugin", in.id.String(), "reason", invalid)
+			d.log.Warn("stopping an untrusted cluster plugin", "plugin", in.id.String(), "reason", invalid)
 			err = cmp.Or(err, d.remove(ctx, in))
 			removed(in.id)
 		} else {

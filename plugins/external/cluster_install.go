@@ -1,19 +1,15 @@
 package external
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -42,8 +38,9 @@ type staged struct {
 	command Command    // of a command
 }
 
-// stage fetches, unpacks and tries a verified version. The result is valid until the next call.
-func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s staged, err error) {
+// stage fetches, unpacks and validates a verified version. If it starts a plugin, it calls use.
+// The result is valid until the next call.
+func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest, use func(*plugins.Candidate)) (s staged, err error) {
 	d, artifact := m.Dir, lock.ArtifactFor(manifest, Platform)
 	if artifact == nil {
 		return s, fmt.Errorf("version %s has no artifact for the platform %s", manifest.Version, Platform)
@@ -88,32 +85,16 @@ func (m *Member) stage(ctx context.Context, manifest *donav1.PluginManifest) (s 
 	s.entry = lock.Entry{Name: manifest.Name, Version: manifest.Version, Kind: manifest.Kind, Platforms: map[string]string{Platform: file.Digest}}
 	if t := (trial{manifest, configs}); t.equal(m.lastTrial) {
 		file.Program.Close()
-	} else if err = m.Host.Try(ctx, s.id, file, configs); err == nil {
+	} else if err = m.Host.TryCandidate(ctx, s.id, file, configs, use); err == nil {
 		m.lastTrial = t
 	}
 	return s, err
 }
 
-// checkInterpreter returns an error if a script's #! line names a program that is missing.
-func checkInterpreter(script string) error {
-	f, err := os.Open(script)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-	first, _ := bufio.NewReader(io.LimitReader(f, 256)).ReadString('\n') // may lack a newline
-	if rest, ok := strings.CutPrefix(first, "#!"); ok && strings.TrimSpace(rest) != "" {
-		if _, err := exec.LookPath(strings.Fields(rest)[0]); err != nil {
-			return fmt.Errorf("the script's interpreter is not available: %w", err)
-		}
-	}
-	return nil
-}
-
 // install switches to a verified version if it passes its trial. The local pin is written
 // last, so a failure or crash leaves the previous version in place.
 func (m *Member) install(ctx context.Context, p *donav1.SignedPlugin, manifest *donav1.PluginManifest, old installation) error {
-	s, err := m.stage(ctx, manifest)
+	s, err := m.stage(ctx, manifest, func(*plugins.Candidate) {})
 	if m.lastTrial = (trial{}); err != nil {
 		return err
 	}

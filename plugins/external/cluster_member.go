@@ -1,6 +1,7 @@
 package external
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -42,7 +44,8 @@ type Member struct {
 	Host     *plugins.Host
 	Reload   func(ctx context.Context, kind plugins.Kind, name string) error // rereads the settings first
 	Cluster  Cluster
-	Mirror   bool // keep the artifacts of all platforms and of previous versions, for other members
+	Mirror   bool                 // keep the artifacts of all platforms and of previous versions, for other members
+	Targets  []plugintrial.Source // of the calls on which a new version is tried
 	Logger   hclog.Logger
 
 	wanted    atomic.Pointer[donav1.SyncPluginsReply]
@@ -192,7 +195,7 @@ func (m *Member) follow(ctx context.Context, pin *donav1.PluginPin, have install
 
 func (m *Member) corrupt(id plugins.ID) bool {
 	if id.Kind == lock.KindCommand {
-		return false // verified each time it runs
+		return m.Dir.catalog.verifyCommand(id.Name).Problem != ""
 	}
 	_, err := m.Dir.catalog.Look(id)
 	return err != nil
@@ -201,19 +204,17 @@ func (m *Member) corrupt(id plugins.ID) bool {
 func (m *Member) perform(ctx context.Context, task *donav1.PluginTask) *donav1.PluginMember {
 	id := plugins.ID{Kind: plugins.Kind(task.Kind), Name: task.Name}
 	if task.Trial != nil {
-		manifest, err := m.Dir.Verify(task.Trial)
-		if err == nil {
-			m.lastTrial = trial{}
-			_, err = m.stage(ctx, manifest)
-		}
-		return result(err)
+		warning, err := m.trial(ctx, task)
+		state := result(err)
+		state.Detail = cmp.Or(state.Detail, line.Of(warning, maxDetail))
+		return state
 	}
 	err := m.Reload(ctx, id.Kind, id.Name)
 	if errors.Is(err, plugins.ErrUnknown) {
 		return &donav1.PluginMember{State: donav1.PluginMember_STATE_OK, Detail: "not installed"}
 	}
 	state := result(err)
-	state.Version = m.status(id).GetVersion()
+	state.Version, state.Detail = m.status(id).GetVersion(), cmp.Or(state.Detail, m.Dir.Untrusted(m.wanted.Load().Pins))
 	return state
 }
 
@@ -222,10 +223,14 @@ func (m *Member) perform(ctx context.Context, task *donav1.PluginTask) *donav1.P
 func (m *Member) tidy(ctx context.Context, wanted *donav1.SyncPluginsReply, complete bool) {
 	keep := map[string]bool{}
 	retain := func(version *donav1.SignedPlugin) {
-		manifest, _ := m.Dir.Verify(version) // nil if absent or untrusted
+		// A key may have been removed by mistake, and this may be the only copy.
+		manifest, _ := lock.ParseManifest(version) // nil if absent
 		for _, a := range manifest.GetArtifacts() {
 			keep[m.Dir.artifact(a.Digest)] = true
-			if _, err := os.Stat(m.Dir.artifact(a.Digest)); err != nil && m.Mirror {
+			if _, err := os.Stat(m.Dir.artifact(a.Digest)); err == nil || !m.Mirror {
+				continue
+			}
+			if _, err := m.Dir.Verify(version); err == nil {
 				_ = m.attempt(a.Digest, func() error { return m.Dir.fetch(ctx, a, m.Cluster) }) // logged
 			}
 		}
@@ -233,6 +238,9 @@ func (m *Member) tidy(ctx context.Context, wanted *donav1.SyncPluginsReply, comp
 	for _, pin := range wanted.Pins {
 		retain(pin.Current)
 		retain(pin.Previous)
+		for _, version := range pin.Older {
+			retain(version)
+		}
 	}
 	pinned := maps.Clone(keep)
 	for _, task := range wanted.Tasks {

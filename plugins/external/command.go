@@ -158,6 +158,8 @@ func (d *Dir) Command(name string) (c Command, err error) {
 		full = filepath.Join(full, part)
 		info, err := os.Lstat(full)
 		switch {
+		case errors.Is(err, fs.ErrNotExist) && (d.managed != nil || !absent(filepath.Join(d.path, artifactsDir))):
+			return c, fmt.Errorf("command %s is not installed; see dona plugin list and dona plugin cluster install --exec", name)
 		case errors.Is(err, fs.ErrNotExist):
 			return c, fmt.Errorf("command %s is not installed; see dona plugin install --exec", name)
 		case err != nil:
@@ -214,7 +216,8 @@ func (d *Dir) verifyCommand(name string) (checked Checked) {
 	}
 	if err == nil {
 		defer func() { _ = f.Close() }()
-		if checked.Actual, err = image.Sum(f); err == nil && checked.Actual != c.Digest {
+		f.script = false // a command is one file, so its directory is not hashed
+		if checked.Actual, err = d.lastSum(f); err == nil && checked.Actual != c.Digest {
 			err = c.modified(checked.Actual)
 		}
 	}

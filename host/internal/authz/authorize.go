@@ -39,7 +39,7 @@ func (c *Caller) Authorize(req any) error {
 		return nil
 	case *donav1.GetCallerRequest, *grpc_health_v1.HealthCheckRequest, *grpc_health_v1.HealthListRequest:
 		return nil
-	case *donav1.ApplyRequest: // the handler authorizes each service and each change
+	case *donav1.ApplyRequest, *donav1.EvaluateChecksRequest: // the handler authorizes each service and each change
 		return nil
 	case *donav1.SetServicePolicyRequest:
 		if err := denyAdminSettings(r); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/planner"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/probe"
 	"github.com/dodona-project/dodona/plugins/strategy"
@@ -69,6 +70,8 @@ func (s *Strategies) Validate(ctx context.Context, name string, config *structpb
 
 // Probes runs health checks with probe plugins.
 type Probes struct {
+	Recent plugintrial.RecentProbes
+
 	facade *probe.Facade
 	host   *plugins.Host
 }
@@ -81,7 +84,7 @@ func (p *Probes) Check(ctx context.Context, name string, config *structpb.Struct
 	if err := p.host.Ensure(plugins.KindProbe, name); err != nil {
 		return probe.Observation{}, err
 	}
-	return p.facade.Check(ctx, name, config, req)
+	return p.Recent.Check(ctx, p.facade, name, config, req)
 }
 
 // Names implements check.Namer.

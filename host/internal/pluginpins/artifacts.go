@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -75,4 +76,34 @@ func (s *Service) readPeer(ctx context.Context, address string, req *donav1.Read
 	defer cancel()
 	reply, err := donav1.NewClusterPluginsClient(conn).ReadPluginArtifact(ctx, req)
 	return reply.GetData(), err
+}
+
+// readablePins returns the pins, or none if the store is unavailable, which has its own alarm.
+func (s *Service) readablePins(ctx context.Context) (pins []*donav1.PluginPin) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = s.Store.View(ctx, func(tx store.ReadTx) (err error) { pins, _, err = Load(tx); return err })
+	return pins
+}
+
+// Untrusted describes the pinned plugins whose key this host does not trust. s may be nil.
+func (s *Service) Untrusted(ctx context.Context) string {
+	if s == nil {
+		return ""
+	}
+	return s.Dir.Untrusted(s.readablePins(ctx))
+}
+
+// MissingArtifacts describes the pinned plugins that a backup of this host lacks. s may be nil.
+func (s *Service) MissingArtifacts(ctx context.Context) (lines []string) {
+	if s == nil {
+		return nil
+	}
+	for _, pin := range s.readablePins(ctx) {
+		m, _ := lock.ParseManifest(pin.Current) // nil for a removal
+		if slices.ContainsFunc(m.GetArtifacts(), func(a *donav1.PluginArtifact) bool { return s.Dir == nil || s.Dir.CheckUploaded(a) != nil }) {
+			lines = append(lines, fmt.Sprintf("this host lacks the files of cluster plugin %s %s; check plugins.signing_keys_file, or install it again", m.Name, m.Version))
+		}
+	}
+	return lines
 }

@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	maxPins  = 1024 // including removals, which are kept for members that are down
-	maxTasks = 64
+	maxPins    = 1024 // including removals, which are kept for members that are down
+	maxTasks   = 64
+	maxEarlier = 4 // versions that are kept for a rollback
 	// taskLifetime ends the tasks of a host that stopped before it could.
 	taskLifetime = 2 * phaseWait
 	finishWait   = 10 * time.Second
@@ -108,17 +109,38 @@ func (s *Service) Install(ctx context.Context, actor string, p *donav1.SignedPlu
 	})
 }
 
-// Rollback swaps the current and previous versions.
-func (s *Service) Rollback(ctx context.Context, actor, name string, force bool) (*donav1.ChangePluginPinReply, error) {
+// Rollback pins an earlier version. target is NAME@VERSION, or NAME for the previous one.
+func (s *Service) Rollback(ctx context.Context, actor, target string, force bool) (*donav1.ChangePluginPinReply, error) {
+	name, version, named := strings.Cut(target, "@")
 	return s.change(ctx, actor, "rollback", name, force, func(pin *donav1.PluginPin) (*donav1.SignedPlugin, error) {
+		kept := keptVersions(pin)
+		i := slices.Index(versionNames(kept...), version)
 		switch {
 		case pin.GetCurrent() == nil:
 			return nil, notPinned(name)
+		case named && i < 0:
+			return nil, refusal.New(refusal.Precondition, "cluster plugin %s has no version %.64q; it has %s", name, version, strings.Join(versionNames(kept...), ", "))
+		case named:
+			return kept[i], nil
 		case pin.Previous == nil:
 			return nil, refusal.New(refusal.Precondition, "cluster plugin %s has no previous version", name)
 		}
 		return pin.Previous, nil
 	})
+}
+
+// keptVersions lists the versions of a pin, most recently used first.
+func keptVersions(pin *donav1.PluginPin) []*donav1.SignedPlugin {
+	all := append([]*donav1.SignedPlugin{pin.GetCurrent(), pin.GetPrevious()}, pin.GetOlder()...)
+	return slices.DeleteFunc(all, func(p *donav1.SignedPlugin) bool { return p == nil })
+}
+
+func versionNames(versions ...*donav1.SignedPlugin) (names []string) {
+	for _, p := range versions {
+		m, _ := lock.ParseManifest(p) // nil if corrupt
+		names = append(names, m.GetVersion())
+	}
+	return names
 }
 
 func notPinned(name string) error {
@@ -130,7 +152,7 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 	if force {
 		action = "forced " + action
 	}
-	task := &donav1.PluginTask{Id: rand.Text(), Name: name}
+	task := &donav1.PluginTask{Id: rand.Text(), Name: name, Force: force}
 	var pin *donav1.PluginPin // as it will be
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -153,9 +175,10 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 		if err != nil {
 			return refusal.New(refusal.Precondition, "%v", err)
 		}
-		task.Kind, pin = m.Kind, &donav1.PluginPin{Kind: m.Kind, Name: name, Current: task.Trial, Previous: old.GetCurrent()}
-		if current, _ := lock.ParseManifest(pin.Previous); current.GetVersion() == m.Version {
-			pin.Previous = old.Previous
+		task.Kind, pin = m.Kind, &donav1.PluginPin{Kind: m.Kind, Name: name, Current: task.Trial}
+		earlier := slices.DeleteFunc(keptVersions(old), func(p *donav1.SignedPlugin) bool { return versionNames(p)[0] == m.Version })
+		if len(earlier) > 0 {
+			pin.Previous, pin.Older = earlier[0], earlier[1:min(len(earlier), maxEarlier)]
 		}
 		_, err = editTasks(tx, trialsOf(name), task)
 		return cmp.Or(err, s.record(tx, "plugin.trial", actor, name, task.Trial, action))
@@ -169,9 +192,13 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 	if !accepted {
 		event, action = "plugin.reject", action+" failed"
 	}
+	var warnings []string
 	for _, m := range results {
-		if m.State != stateOK {
+		if m.State != stateOK || m.Detail != "" {
 			action += "; " + m.Member + ": " + cmp.Or(m.Detail, "interrupted")
+		}
+		if m.State == stateOK && m.Detail != "" {
+			warnings = append(warnings, m.Member+": "+m.Detail)
 		}
 	}
 	finish, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishWait)
@@ -191,17 +218,17 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 	} else if !accepted {
 		return &donav1.ChangePluginPinReply{Plugin: describe(&donav1.PluginPin{Kind: pin.Kind, Name: name, Current: pin.Current}, results)}, nil
 	}
-	return s.confirm(ctx, pin)
+	return s.confirm(ctx, pin, warnings...)
 }
 
 // confirm waits for the members to follow a saved pin.
-func (s *Service) confirm(ctx context.Context, pin *donav1.PluginPin) (*donav1.ChangePluginPinReply, error) {
+func (s *Service) confirm(ctx context.Context, pin *donav1.PluginPin, warnings ...string) (*donav1.ChangePluginPinReply, error) {
 	members, err := s.await(ctx, pin.Kind, ofPin(pin), "")
 	if err != nil {
 		members = []*donav1.PluginMember{{Member: "all", State: stateUnconfirmed, Detail: line.Of(err.Error(), 512)}}
 	}
 	s.refreshAlarms(ctx)
-	return &donav1.ChangePluginPinReply{Applied: true, Plugin: describe(pin, members)}, nil
+	return &donav1.ChangePluginPinReply{Applied: true, Plugin: describe(pin, members), Warnings: warnings}, nil
 }
 
 // Remove replaces a pin with a removal. With force, it also removes a plugin that is in use

@@ -188,7 +188,7 @@ func describe(pin *donav1.PluginPin, members []*donav1.PluginMember) *donav1.Clu
 	previous, _ := lock.ParseManifest(pin.Previous)
 	p := &donav1.ClusterPlugin{Kind: pin.Kind, Name: pin.Name, Version: current.GetVersion(), PreviousVersion: previous.GetVersion(), Members: members}
 	if current != nil {
-		p.KeyId = lock.KeyID(pin.Current.PublicKey)
+		p.KeyId, p.OlderVersions = lock.KeyID(pin.Current.PublicKey), versionNames(pin.Older...)
 	}
 	return p
 }

@@ -303,7 +303,7 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 		return fmt.Sprintf("_artifacts/%x", sha256.Sum256([]byte(script(version))))
 	}
 	stored := func(version string) bool { return count(artifact(version)) == 1 }
-	f.until("old versions to be pruned", func() bool { return count("_artifacts/*") == 4 && count("p/*") == 1 && count("_manifests/*") == 1 })
+	f.until("old versions to be pruned", func() bool { return count("_artifacts/*") == 5 && count("p/*") == 1 && count("_manifests/*") == 1 })
 	// A rejected upload stays, because the administrator may be retrying it right now.
 	if !stored("2.0.0") || !stored("9.0.0") || !stored("3.0.0") || !stored("4.0.0") {
 		t.Fatal("a rejected, previous or current artifact was deleted")
@@ -311,7 +311,7 @@ func TestUpgradeRollbackAndRemoval(t *testing.T) {
 	for _, rejected := range []string{"2.0.0", "9.0.0"} {
 		f.must(os.Chtimes(filepath.Join(f.host.path, artifact(rejected)), time.Time{}, time.Now().Add(-time.Hour)))
 	}
-	f.until("the rejected uploads to expire", func() bool { return count("_artifacts/*") == 2 })
+	f.until("the rejected uploads to expire", func() bool { return count("_artifacts/*") == 3 })
 	f.useMode("3.0.0")
 	f.want(summary(f.Rollback(t.Context(), "admin", "p", false)), "applied=false", "unsupported mode")
 	f.useMode("")

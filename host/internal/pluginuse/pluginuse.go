@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -14,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -26,7 +29,22 @@ const batchSize = 200
 // rollouts and deployments, and the pool. An instance's ID describes its first use. The kind
 // "command" selects a command of the exec plugins. An unreadable record is an error.
 func Find(ctx context.Context, st store.Store, id plugins.ID) ([]plugins.Instance, error) {
-	f := &finder{id: id, seen: map[string]bool{}}
+	f, err := search(ctx, st, id)
+	return f.found, err
+}
+
+// Checks returns each check that uses a plugin or command, as a copy of its rollout or template
+// in which that check comes first.
+func Checks(ctx context.Context, st store.Store, id plugins.ID) (specs []*donav1.StartRolloutRequest, err error) {
+	f, err := search(ctx, st, id)
+	for _, where := range slices.Sorted(maps.Keys(f.checks)) { // live rollouts sort first
+		specs = append(specs, f.checks[where])
+	}
+	return specs, err
+}
+
+func search(ctx context.Context, st store.Store, id plugins.ID) (*finder, error) {
+	f := &finder{id: id, seen: map[string]bool{}, checks: map[string]*donav1.StartRolloutRequest{}}
 	var services []string
 	err := st.View(ctx, func(tx store.ReadTx) (err error) {
 		services, err = service.New(st, nil, "").Services(tx)
@@ -47,27 +65,29 @@ func Find(ctx context.Context, st store.Store, id plugins.ID) ([]plugins.Instanc
 			return err
 		})
 	}
-	return f.found, err
+	return f, err
 }
 
 func key(service, record string) string { return "svc/" + service + "/" + record }
 
 type finder struct {
-	id    plugins.ID
-	seen  map[string]bool
-	found []plugins.Instance
+	id     plugins.ID
+	seen   map[string]bool
+	found  []plugins.Instance
+	checks map[string]*donav1.StartRolloutRequest // by location
 }
 
 // add notes a use. An exec plugin runs defaultCommand unless its configuration names one.
-func (f *finder) add(kind plugins.Kind, name string, config *structpb.Struct, where, defaultCommand string) {
+func (f *finder) add(kind plugins.Kind, name string, config *structpb.Struct, where, defaultCommand string) (matches bool) {
 	command := cmp.Or(config.GetFields()["command"].GetStringValue(), defaultCommand)
 	if f.id != (plugins.ID{Kind: kind, Name: name}) && (name != "exec" || f.id != plugins.ID{Kind: "command", Name: command}) {
-		return
+		return false
 	}
 	if encoded, err := (proto.MarshalOptions{Deterministic: true}).Marshal(config); err != nil || !f.seen[string(encoded)] {
 		f.seen[string(encoded)] = true
 		f.found = append(f.found, plugins.Instance{ID: where, Config: config})
 	}
+	return true
 }
 
 func (f *finder) service(tx store.ReadTx, name string) (err error) {
@@ -96,16 +116,25 @@ func (f *finder) service(tx store.ReadTx, name string) (err error) {
 	f.add(plugins.KindStrategy, cmp.Or(p.GetStrategy(), service.DefaultStrategy), p.GetStrategyConfig(), "policy of service "+name, "")
 	f.add(plugins.KindProbe, p.GetProbe(), p.GetProbeConfig(), "policy of service "+name, "")
 	if rollout.Phase(current.State).Live() {
-		f.queries(current.Spec, "rollout of service "+name)
+		f.queries(current.Spec, "rollout", name)
 	}
-	f.queries(&template, "rollout template of service "+name)
-	f.queries(deployment.Spec.GetCanary(), "deployment of service "+name)
+	f.queries(&template, "rollout template", name)
+	f.queries(deployment.Spec.GetCanary(), "deployment", name)
 	return nil
 }
 
-func (f *finder) queries(spec *donav1.StartRolloutRequest, where string) {
+func (f *finder) queries(spec *donav1.StartRolloutRequest, record, service string) {
+	where := record + " of service " + service
 	for _, q := range spec.GetAnalysis() {
-		f.add(plugins.KindAnalysis, cmp.Or(q.Provider, "prometheus"), q.Config, "query "+q.Name+" in the "+where, q.Name)
+		matches := f.add(plugins.KindAnalysis, cmp.Or(q.Provider, "prometheus"), q.Config, "query "+q.Name+" in the "+where, q.Name)
+		if matches && record != "deployment" { // its checks run in its rollout
+			only := proto.CloneOf(spec)
+			only.Service, only.Analysis = service, []*donav1.AnalysisQuery{q}
+			if comparison.Selected(spec) { // the check then gets a comparison
+				only.Analysis = append(only.Analysis, comparison.Query())
+			}
+			f.checks[where+"/"+q.Name] = only
+		}
 	}
 }
 

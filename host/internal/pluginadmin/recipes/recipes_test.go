@@ -4,6 +4,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,7 +25,11 @@ import (
 	"github.com/dodona-project/dodona/host/internal/hoststore"
 	"github.com/dodona-project/dodona/host/internal/pluginadmin"
 	"github.com/dodona-project/dodona/host/internal/testwait"
+	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store/embedded"
+	"github.com/dodona-project/dodona/internal/plugintrial"
+	"github.com/dodona-project/dodona/internal/querylint"
+	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -91,6 +96,7 @@ type recipe struct {
 	t        *testing.T
 	query    *donav1.AnalysisQuery
 	provider *analysis.Facade
+	plugins  *plugins.Host
 }
 
 // start runs a recipe with each of its URLs moved to a local server.
@@ -106,12 +112,16 @@ func start(t *testing.T, heading, server string, files map[string]string) recipe
 	m.SetStore(&hoststore.Handle{Store: st, HostID: "test", Audit: audit.New("example.org")})
 	must(t, m.Host.Start(t.Context()))
 	t.Cleanup(func() { m.Host.Stop(context.Background()) })
-	r := recipe{t, file.GetAnalysis()[0], analysis.New(m.Host)}
+	r := recipe{t, file.GetAnalysis()[0], analysis.New(m.Host), m.Host}
 	if r.query.Provider == "" {
 		r.query.Provider = "prometheus"
 	}
 	r.query.TimeoutMs = 60_000
 	testwait.Eventually(t, func() error { return m.Await(t.Context(), "analysis", r.query.Provider) })
+	must(t, errors.Join(rollout.CheckStart(r.rollout("v2")), plugintrial.CheckReplayable(m.Host, r.query)))
+	if r.query.DelaySeconds == 0 || !querylint.ReadsPeriod(r.query) {
+		t.Error("the recipe does not cover the step")
+	}
 	return r
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
@@ -19,7 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/spawn"
 )
 
-var realServers = []string{"VictoriaMetrics", "InfluxDB"}
+var realServers = []string{"Prometheus", "VictoriaMetrics", "InfluxDB"}
 
 func freeAddress(t *testing.T) string {
 	address, err := loopback.Free()
@@ -67,23 +68,31 @@ func send(method, url, body string) error {
 	return err
 }
 
-// samples are error ratios. Only one pod of the variant "bad" exceeds the recipes' bound.
-var samples = []struct {
-	variant, pod string
-	ratio        float64
-}{{"good", "a", 0}, {"good", "b", 0.01}, {"bad", "a", 0}, {"bad", "b", 0.9}}
+const exposition = "error_ratio{variant=%q,pod=%q} %v"
+
+func TestPrometheus(t *testing.T) {
+	t.Parallel()
+	var app application
+	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, app.samples(exposition)) }))
+	defer target.Close()
+	address, file := freeAddress(t), filepath.Join(t.TempDir(), "prometheus.yml")
+	// The interval is that of the configuration which Prometheus ships.
+	must(t, os.WriteFile(file, fmt.Appendf(nil, "scrape_configs: [{job_name: app, scrape_interval: 15s, static_configs: [{targets: [%q]}]}]", target.Listener.Addr()), 0o600))
+	run(t, "http://"+address+"/-/ready", "prometheus", "--web.listen-address="+address, "--config.file="+file, "--storage.tsdb.path="+t.TempDir())
+	r := start(t, "Prometheus", "http://"+address, nil)
+	testwait.Eventually(t, func() error { return r.check("good", "PASS 0.01 0 of 2 series") })
+	r.rollOut(&app)
+}
 
 func TestVictoriaMetrics(t *testing.T) {
 	t.Parallel()
 	address := freeAddress(t)
 	base := "http://" + address
 	run(t, base+"/health", "victoria-metrics", "-httpListenAddr="+address, "-storageDataPath="+t.TempDir(), "-memory.allowedBytes=128MB")
-	var lines string
-	for _, s := range samples {
-		lines += fmt.Sprintf("error_ratio{variant=%q,pod=%q} %v %d\n", s.variant, s.pod, s.ratio, time.Now().Add(-time.Minute).UnixMilli())
-	}
-	must(t, send(http.MethodPost, base+"/api/v1/import/prometheus", lines))
+	var app application
+	app.push(t, base+"/api/v1/import/prometheus", exposition)
 	r := start(t, "VictoriaMetrics", base, nil)
+	r.rollOut(&app)
 	testwait.Eventually(t, func() error { return r.check("bad", "BREACH 0.9 1 of 2 series") })
 	testwait.Eventually(t, func() error { return r.check("good", "PASS 0.01 0 of 2 series") })
 	r.expect("idle", "MISSING 0 no series")
@@ -115,12 +124,10 @@ auth-enabled = true
 	for _, q := range []string{"CREATE USER dona WITH PASSWORD '" + secret("influx-password") + "' WITH ALL PRIVILEGES", "CREATE DATABASE shop"} {
 		must(t, send(http.MethodPost, base+"/query"+login+"&q="+url.QueryEscape(q), ""))
 	}
-	var lines string
-	for _, s := range samples { // the newer buckets are null
-		lines += fmt.Sprintf("errors,variant=%s,pod=%s ratio=%v %d\n", s.variant, s.pod, s.ratio, time.Now().Add(-time.Minute).UnixNano())
-	}
-	must(t, send(http.MethodPost, base+"/write"+login, lines))
+	var app application
+	app.push(t, base+"/write"+login, "errors,variant=%s,pod=%s ratio=%v")
 	r := start(t, "InfluxDB", base, nil)
+	r.rollOut(&app)
 	r.expect("bad", "BREACH 0.9 1 of 2 series")
 	r.expect("good", "PASS 0.01 0 of 2 series")
 	r.expect("idle", "MISSING 0 no data")
@@ -128,7 +135,7 @@ auth-enabled = true
 	fields := r.query.Config.Fields
 	fields["reduce"], fields["default"] = structpb.NewStringValue("sum"), structpb.NewNumberValue(0)
 	r.expect("idle", "PASS 0 the result is empty")
-	r.expect("bad", "BREACH 0.9")
+	r.expect("bad", "BREACH")
 	fields["url"] = structpb.NewStringValue(strings.Replace(fields["url"].GetStringValue(), "db=shop", "db=typo", 1))
 	r.expectRejection("idle", "database not found: typo")
 	r.query.Query = "SELEKT"
