@@ -79,6 +79,7 @@ func withFiles(a *cliapp.App, cmd *cobra.Command, o *applyOptions, do func(*clia
 func applyCommand(a *cliapp.App, watch WatchFunc) *cobra.Command {
 	var o applyOptions
 	var wait bool
+	var dryRun cliapp.DryRun
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Configure services from YAML files",
@@ -88,9 +89,17 @@ transaction, and nothing changes if any file is invalid.
 
   dona export checkout > checkout.yaml
   dona diff -f checkout.yaml
-  dona apply -f checkout.yaml --wait`,
+  dona apply -f checkout.yaml --wait
+
+--dry-run evaluates the files' checks instead. To preview the changes, use dona diff.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := dryRun.Validate(); err != nil {
+				return err
+			}
 			return withFiles(a, cmd, &o, func(c *cliapp.Conn, client donav1.DeclarativeClient) error {
+				if dryRun.Enabled {
+					return dryRun.Print(a, c, cmd, &donav1.EvaluateChecksRequest{Files: o.request.Files})
+				}
 				reply, err := cliapp.Call(c, "apply", client.Apply, &o.request)
 				if err != nil {
 					return err
@@ -103,6 +112,7 @@ transaction, and nothing changes if any file is invalid.
 		},
 	}
 	o.add(cmd)
+	dryRun.AddFlags(cmd)
 	cliapp.ReasonFlag(cmd, &o.request.Reason)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait for the rollouts; exit 0 if all are PROMOTED, 1 otherwise")
 	cmd.Flags().StringArrayVar(&o.revisions, "expected-revision", nil, "SERVICE=REVISION from dona diff; fail if the service has changed since")

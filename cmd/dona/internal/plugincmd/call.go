@@ -44,10 +44,11 @@ func callCommand(a *cliapp.App) *cobra.Command {
 		Long: `Start a plugin on this machine, call it once and print the reply as a host would
 interpret it. PLUGIN is a file, or KIND/NAME of a built-in, which requires the dona-host
 program. No host is contacted, and its plugin settings do not apply. --timeout limits
-the call. Exits with 1 unless the result is PASS or SUCCESS.
+the call. Exits with 1 unless the result is PASS or SUCCESS. To try a check with the
+host's settings and plugins, use dona rollout start --dry-run.
 
   dona plugin call bin/my-check --query 'errors{v2}' --max 1 --env API_KEY
-  dona plugin call analysis/exec --name smoke
+  dona plugin call analysis/exec --name smoke --address 127.0.0.1:8080
   dona plugin call probe/http --address 127.0.0.1:8080 --config '{"path":"/healthz"}'`,
 		Args: cliapp.Args("PLUGIN"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -116,25 +117,11 @@ func pluginCallEnv(a *cliapp.App, flags []string, dir string) (env map[string]st
 	if dir = cmp.Or(dir, a.Getenv("DONA_PLUGIN_DIR")); dir != "" {
 		env["DONA_PLUGIN_DIR"], err = filepath.Abs(dir)
 	}
-	for _, e := range flags {
-		name, value, literal := strings.Cut(e, "=")
-		if !literal {
-			value = a.Getenv(name)
-		}
-		if name == "" || !literal && value == "" {
-			return nil, cliapp.Usagef("--env must be NAME=VALUE or the name of a variable that is set, got %s", limits.Quote(name))
-		}
-		env[name] = value
-	}
-	return env, err
+	return env, cmp.Or(a.AddPluginEnv(env, flags), err)
 }
 
 func describeReply(reply proto.Message) (result string, lines []string) {
-	row := func(name, value string) {
-		for line := range strings.Lines(value) {
-			lines, name = append(lines, fmt.Sprintf("%-9s %s", name, render.Clean(strings.TrimRight(line, "\r\n")))), ""
-		}
-	}
+	row := func(name, value string) { lines = append(lines, render.Field(name, value)...) }
 	switch r := reply.(type) {
 	case *pluginv1.EvaluateReply:
 		result = render.Verdict(r.Verdict)

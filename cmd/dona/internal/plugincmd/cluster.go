@@ -17,17 +17,18 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/semver"
 )
 
 // changeTimeout is the default --timeout of a pin change, which waits twice for the members.
 const changeTimeout = 5 * time.Minute
 
-const forcePinHelp = "pin the version even if some members reject it; they keep the version that they have"
+const forcePinHelp = "pin the version even if its trial fails; a member that cannot start it keeps the version that it has"
 
 func clusterCommand(a *cliapp.App) *cobra.Command {
 	return cliapp.Group("cluster", "Install signed plugins on all hosts and checkers",
 		keygenCommand(a), clusterInstallCommand(a),
-		pinCommand(a, "rollback", "Return to the previous version of a cluster plugin", forcePinHelp, func(name string) *donav1.ChangePluginPinRequest {
+		pinCommand(a, "rollback", "Return to the previous version of a cluster plugin, or to NAME@VERSION", forcePinHelp, func(name string) *donav1.ChangePluginPinRequest {
 			return &donav1.ChangePluginPinRequest{Change: &donav1.ChangePluginPinRequest_Rollback{Rollback: name}}
 		}),
 		pinCommand(a, "remove", "Stop and delete a cluster plugin on every member", "remove it even if it is in use", func(name string) *donav1.ChangePluginPinRequest {
@@ -97,6 +98,13 @@ func changePin(a *cliapp.App, c *cliapp.Conn, operation string, req *donav1.Chan
 		return err
 	}
 	p := reply.GetPlugin()
+	for _, warning := range reply.GetWarnings() {
+		a.Warnf("%s", render.Clean(warning))
+	}
+	pinned, _ := semver.Parse(p.GetVersion())
+	if previous, ok := semver.Parse(p.GetPreviousVersion()); ok && req.GetInstall() != nil && pinned.Compare(&previous) < 0 {
+		a.Warnf("this is a downgrade from %s", p.GetPreviousVersion())
+	}
 	outcome := fmt.Sprintf("%s/%s %s is pinned", p.GetKind(), p.GetName(), p.GetVersion())
 	if !reply.GetApplied() {
 		outcome = fmt.Sprintf("%s/%s %s was rejected and the pin is unchanged", p.GetKind(), p.GetName(), p.GetVersion())

@@ -33,8 +33,8 @@ func clusterInstallCommand(a *cliapp.App) *cobra.Command {
 		Use:   "install SOURCE... --key FILE [--exec NAME [-- ARG...]]",
 		Short: "Sign a plugin and install or upgrade it on every member",
 		Long: `Sign a plugin, upload it and pin it for the cluster. Each host, and for a probe each
-checker, first starts it and checks the configurations in use. If one rejects it, the
-old version keeps serving everywhere. The default --timeout is five minutes.
+checker, first tries it on current targets beside the old version. If one rejects it,
+the old version keeps serving everywhere. The default --timeout is five minutes.
 
 Give one SOURCE per platform: a program, a script, a directory or NAME.tar.gz with a script
 called NAME, or https://...#sha256=HEX. A prefix such as linux_arm64= limits a script to a

@@ -32,5 +32,15 @@ func (s Style) ClusterPlugins(pins []*donav1.ClusterPlugin) []string {
 			t.add(append([]string{Clean(p.GetName()), dash(p.GetKind()), dash(p.GetVersion()), dash(p.GetPreviousVersion())}, memberCells(m)...)...)
 		}
 	}
-	return append([]string{""}, t.lines(s)...)
+	lines := append([]string{""}, t.lines(s)...)
+	for _, p := range pins {
+		text := p.GetName() + " is signed by key " + p.GetKeyId()
+		if len(p.GetOlderVersions()) > 0 {
+			text += "; older versions: " + strings.Join(p.GetOlderVersions(), ", ")
+		}
+		if p.GetKeyId() != "" {
+			lines = append(lines, Clean(text))
+		}
+	}
+	return lines
 }

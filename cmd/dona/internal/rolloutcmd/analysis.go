@@ -32,7 +32,9 @@ type queryFlags struct {
 	delay, failures, skip []string
 	interval, config      []string
 	when, advisory        []string
+	dataDelay             []string
 	file                  string
+	allowFiles            bool // a provider may be a program on this machine
 }
 
 var whenKeywords = map[string]donav1.AnalysisQuery_When{
@@ -49,6 +51,7 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.provider, "provider", nil, "NAME=PLUGIN, analysis plugin of the check (default prometheus); adds a check if no --query has that name")
 	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "NAME=DURATION, timeout of one measurement (default 3s, or 5m with --when)")
 	fl.StringArrayVar(&q.interval, "query-interval", nil, "NAME=DURATION, time between measurements (default 1s)")
+	fl.StringArrayVar(&q.dataDelay, "query-delay", nil, "NAME=DURATION, how long an event takes to appear in the backend; each step lasts that much longer")
 	fl.StringArrayVar(&q.config, "provider-config", nil, "NAME=JSON or NAME=@FILE, configuration of the check's plugin")
 	fl.StringArrayVar(&q.delay, "initial-delay", nil, "NAME=DURATION, wait this long before the query's first measurement")
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "NAME=COUNT, breaching measurements tolerated per step (default 0)")
@@ -115,11 +118,17 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 			return err
 		}),
 		each("--provider", q.provider, func(query *donav1.AnalysisQuery, value string) error {
-			query.Provider = value
+			if query.Provider = value; q.allowFiles && isFile(value) {
+				return nil
+			}
 			return limits.Name(value)
 		}),
 		each("--query-interval", q.interval, func(query *donav1.AnalysisQuery, value string) (err error) {
 			query.IntervalSeconds, err = cliapp.ParseSeconds(value)
+			return err
+		}),
+		each("--query-delay", q.dataDelay, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.DelaySeconds, err = cliapp.ParseSeconds(value)
 			return err
 		}),
 		each("--provider-config", q.config, func(query *donav1.AnalysisQuery, value string) (err error) {

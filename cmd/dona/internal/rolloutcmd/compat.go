@@ -27,7 +27,7 @@ func withPlainSteps(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
 		MinRequests: r.MinRequests, Analysis: r.Analysis, Supersede: r.Supersede, Retry: r.Retry,
 	}
 	tolerant := func(q *donav1.AnalysisQuery) bool {
-		return q.InitialDelaySeconds|q.FailureLimit|q.SkipSteps|q.IntervalSeconds != 0
+		return q.InitialDelaySeconds|q.FailureLimit|q.SkipSteps|q.IntervalSeconds|q.DelaySeconds != 0
 	}
 	if !proto.Equal(plain, r) || slices.ContainsFunc(r.Analysis, tolerant) {
 		return r
@@ -82,6 +82,9 @@ func recentSettings(r *donav1.StartRolloutRequest) (names []string) {
 // requireSupport fails if the host would ignore a setting of r, which may be nil. The hosts
 // that know these settings are those that implement WatchVariant.
 func requireSupport(c *cliapp.Conn, service string, r *donav1.StartRolloutRequest) error {
+	if slices.ContainsFunc(r.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.DelaySeconds > 0 }) {
+		return requireDelay(c, service)
+	}
 	names := recentSettings(r)
 	if len(names) == 0 {
 		return nil
@@ -92,13 +95,26 @@ func requireSupport(c *cliapp.Conn, service string, r *donav1.StartRolloutReques
 	if err == nil {
 		_, err = stream.Recv()
 	}
+	return explainProbe(c, service, err, strings.Join(names, ", "))
+}
+
+// explainProbe interprets the result of a call that only tests whether the host has a feature.
+func explainProbe(c *cliapp.Conn, service string, err error, feature string) error {
 	switch status.Code(err) {
 	case codes.OK, codes.InvalidArgument, codes.PermissionDenied: // the start reports the cause, if it applies there
 		return nil
 	case codes.Unimplemented:
-		return cliapp.Failf("UNIMPLEMENTED", "the host at %s is older than this CLI and does not support %s; upgrade the host", c.Target, strings.Join(names, ", "))
+		return cliapp.Failf("UNIMPLEMENTED", "the host at %s is older than this CLI and does not support %s; upgrade the host", c.Target, feature)
 	}
 	return c.RPCError("rollout of "+service, err)
+}
+
+// requireDelay fails if the host would ignore a query's delay, which came with GetRolloutRecords.
+func requireDelay(c *cliapp.Conn, service string) error {
+	ctx, cancel := context.WithTimeout(c.Ctx, c.Timeout)
+	defer cancel()
+	_, err := donav1.NewEvaluationsClient(c.GRPC).GetRolloutRecords(ctx, &donav1.GetRolloutRecordsRequest{})
+	return explainProbe(c, service, err, "a query's delay")
 }
 
 // warnAboutChecks reports likely mistakes in the checks of r.

@@ -1,7 +1,9 @@
 package rolloutcmd
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +27,7 @@ type startFlags struct {
 
 func startCommand(a *cliapp.App) *cobra.Command {
 	var f startFlags
+	var dryRun cliapp.DryRun
 	cmd := &cobra.Command{
 		Use:   "start SERVICE --canary VARIANT --stable VARIANT",
 		Short: "Start a canary rollout",
@@ -52,19 +55,26 @@ Run an installed script against the canary before it receives any traffic:
     --provider smoke=exec --when smoke=before-traffic
 
 --analysis-file accepts every setting of a check: a JSON array of
-dona.v1.AnalysisQuery, or an object with that array under "analysis".`,
+dona.v1.AnalysisQuery, or an object with that array under "analysis".
+Add --dry-run to see what each check returns, without starting the rollout.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(a, args[0])
-			if err != nil {
+			if err := cmp.Or(err, dryRun.Validate()); err != nil {
 				return err
 			}
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return startRollout(a, c, request, &f) })
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
+				if dryRun.Enabled {
+					return dryRun.Print(a, c, cmd, &donav1.EvaluateChecksRequest{Service: args[0], Rollout: request})
+				}
+				return startRollout(a, c, request, &f)
+			})
 		},
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&f.canary, "canary", "", "the variant to introduce")
 	f.add(fl)
+	dryRun.AddFlags(cmd)
 	fl.BoolVarP(&f.watch, "watch", "w", false, "watch the rollout until it finishes")
 	return cmd
 }
@@ -134,6 +144,7 @@ func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutReq
 	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
 		return explainOldHost(c, err)
 	}
+	warnAboutBackends(a, c, request)
 	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
 	if sequential, _ := limits.SelectGate(request, ""); sequential == nil && !f.settings.set.Changed("gate") && !request.NoTraffic {
 		a.Warnf("the default --gate threshold often rolls back a healthy canary; --gate compare is recommended")
@@ -147,4 +158,17 @@ func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutReq
 		}
 	}
 	return watchLatest(a, c, service, time.Duration(request.GetStepSeconds())*time.Second)
+}
+
+// warnAboutBackends prints the host's warnings about the checks of a rollout that has started.
+func warnAboutBackends(a *cliapp.App, c *cliapp.Conn, r *donav1.StartRolloutRequest) {
+	if len(r.Analysis) == 0 {
+		return
+	}
+	reply, _ := c.Status(r.Service) // the next call reports an error
+	for _, warning := range reply.GetWarnings() {
+		if slices.ContainsFunc(r.Analysis, func(q *donav1.AnalysisQuery) bool { return strings.HasPrefix(warning, "check "+q.Name+" ") }) {
+			a.Warnf("%s", render.Clean(warning))
+		}
+	}
 }
