@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"strings"
 	"sync"
@@ -70,7 +71,9 @@ func (b *checkBench) correctAPlugin() {
 	b.sh("dona plugin new analysis my-check --module-dir %s", b.checkout("."))
 	b.mustPrint(0, "ROLLED_BACK", "dona rollout list web --save my-check/rollouts.json")
 	goTool := func(args ...string) {
-		if out, err := exec.Command("go", append([]string{"-C", b.Path("my-check")}, args...)...).CombinedOutput(); err != nil || strings.Contains(string(out), "SKIP") {
+		cmd := exec.Command("go", args...)
+		cmd.Dir, cmd.Env = b.Path("my-check"), append([]string{"CGO_ENABLED="}, os.Environ()...) // reuses the build cache
+		if out, err := cmd.CombinedOutput(); err != nil || strings.Contains(string(out), "SKIP") {
 			b.Fatalf("go %s: %v\n%s", args, err, out)
 		}
 	}
