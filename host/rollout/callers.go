@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -29,7 +30,7 @@ func addCaller(callers []*statev1.CallerCounts, add *statev1.CallerCounts) []*st
 	for _, c := range callers {
 		if c.Caller == add.Caller {
 			c.Requests, c.Errors, c.Unanswered = c.Requests+add.Requests, c.Errors+add.Errors, c.Unanswered+add.Unanswered
-			c.SlowestUs = max(c.SlowestUs, add.SlowestUs)
+			c.SlowestUs, c.Timeouts = max(c.SlowestUs, add.SlowestUs), c.Timeouts+add.Timeouts
 			return callers
 		}
 	}
@@ -42,7 +43,23 @@ func addCaller(callers []*statev1.CallerCounts, add *statev1.CallerCounts) []*st
 func callerCounts(call *donav1.CallOutcome, add recorder) *statev1.CallerCounts {
 	var h statev1.Histogram
 	add(&h, call)
-	return &statev1.CallerCounts{Caller: call.GetCallerService(), Requests: h.Requests, Errors: h.Errors, Unanswered: total(h.Abandoned), SlowestUs: call.GetLatencyUs()}
+	counts := &statev1.CallerCounts{Caller: call.GetCallerService(), Requests: h.Requests, Errors: h.Errors, Unanswered: total(h.Abandoned), SlowestUs: call.GetLatencyUs()}
+	if call.GetCode() == "timeout" {
+		counts.Timeouts = counts.Errors
+	}
+	return counts
+}
+
+// timeoutAdvice is a suffix for the reason of a gate's breach, if most failures were timeouts.
+func timeoutAdvice(c Check, t Traffic) string {
+	var failed, timeouts uint64
+	for _, caller := range t.callers {
+		failed, timeouts = failed+caller.Errors, timeouts+caller.Timeouts
+	}
+	if 2*timeouts <= failed || c.Name != GateName && c.Name != comparison.CheckName && c.Provider != sequentialProvider {
+		return ""
+	}
+	return fmt.Sprintf("; %d requests timed out (for long polls or slow pages behind dona proxy, raise dona policy set --upstream-timeout)", timeouts)
 }
 
 // reportedBy names the callers behind a breach, as a suffix for its reason. It is empty

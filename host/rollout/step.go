@@ -282,7 +282,7 @@ func (d *Decision) breached(e Evidence) bool {
 	case i >= 0:
 		c := d.Checks[i]
 		d.Decisive = &c
-		reason := c.Detail + reportedBy(c, e.Traffic)
+		reason := c.Detail + timeoutAdvice(c, e.Traffic) + reportedBy(c, e.Traffic)
 		if i != n.Plan.compareGate() { // whose detail is a complete sentence
 			reason = c.Name + ": " + reason
 		}

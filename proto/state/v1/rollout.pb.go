@@ -904,6 +904,7 @@ type CallerCounts struct {
 	Errors        uint64                 `protobuf:"varint,3,opt,name=errors,proto3" json:"errors,omitempty"`
 	Unanswered    uint64                 `protobuf:"varint,4,opt,name=unanswered,proto3" json:"unanswered,omitempty"` // abandoned by the caller
 	SlowestUs     uint64                 `protobuf:"varint,5,opt,name=slowest_us,json=slowestUs,proto3" json:"slowest_us,omitempty"`
+	Timeouts      uint64                 `protobuf:"varint,6,opt,name=timeouts,proto3" json:"timeouts,omitempty"` // included in errors
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -969,6 +970,13 @@ func (x *CallerCounts) GetUnanswered() uint64 {
 func (x *CallerCounts) GetSlowestUs() uint64 {
 	if x != nil {
 		return x.SlowestUs
+	}
+	return 0
+}
+
+func (x *CallerCounts) GetTimeouts() uint64 {
+	if x != nil {
+		return x.Timeouts
 	}
 	return 0
 }
@@ -1641,7 +1649,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0fcanary_requests\x18\x01 \x01(\x04R\x0ecanaryRequests\x12#\n" +
 	"\rcanary_errors\x18\x02 \x01(\x04R\fcanaryErrors\x12'\n" +
 	"\x0fstable_requests\x18\x03 \x01(\x04R\x0estableRequests\x12#\n" +
-	"\rstable_errors\x18\x04 \x01(\x04R\fstableErrors\"\x99\x01\n" +
+	"\rstable_errors\x18\x04 \x01(\x04R\fstableErrors\"\xb5\x01\n" +
 	"\fCallerCounts\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -1650,7 +1658,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"unanswered\x18\x04 \x01(\x04R\n" +
 	"unanswered\x12\x1d\n" +
 	"\n" +
-	"slowest_us\x18\x05 \x01(\x04R\tslowestUs\"4\n" +
+	"slowest_us\x18\x05 \x01(\x04R\tslowestUs\x12\x1a\n" +
+	"\btimeouts\x18\x06 \x01(\x04R\btimeouts\"4\n" +
 	"\x06Window\x12*\n" +
 	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\"K\n" +
 	"\x06Bucket\x12\x16\n" +
