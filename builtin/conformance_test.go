@@ -84,7 +84,8 @@ func TestConformance(t *testing.T) {
 			if !everyCall && !slices.Contains(inTests, id.String()) {
 				t.Skip("with faults only: one of each kind is tested here each time")
 			}
-			plugintest.Run(t, plugintest.InProcess(p).With(options(id)...))
+			// The run in a process has made all calls. This one adds the search for leaked goroutines.
+			plugintest.Run(t, plugintest.InProcess(p).With(append(options(id), plugintest.Quick())...))
 		})
 	}
 }
