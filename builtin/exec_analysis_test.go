@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -105,4 +106,25 @@ func TestAnalysisCommands(t *testing.T) {
 		t.Errorf("a cancelled script gives %s", got)
 	}
 	awaitMark("cleaned")
+}
+
+func TestNodeScript(t *testing.T) {
+	if _, err := exec.LookPath("node"); err != nil {
+		t.Skip("missing tool: node")
+	}
+	dir, file := commandDir(t), filepath.Join(t.TempDir(), "smoke.js")
+	h := startHostWith(t, plugins.Options{Catalog: dir})
+	await(t, h, plugins.KindAnalysis, "exec")
+	for source, want := range map[string]string{`console.log("ok")`: "PASS exit code 0: ok", `throw new Error("no cart")`: "BREACH exit code 1: Error: no cart"} {
+		if err := os.WriteFile(file, []byte("#!/usr/bin/env node\n"+source), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := dir.InstallCommand(t.Context(), file, external.Command{Name: "c"}); err != nil {
+			t.Fatal(err)
+		}
+		m, err := analysis.New(h).Evaluate(t.Context(), "exec", &pluginv1.EvaluateRequest{Query: &donav1.AnalysisQuery{Name: "c", NoMaxValue: true, TimeoutMs: 60_000}})
+		if got := fmt.Sprintln(m.Verdict, m.Detail, err); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
+	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/runner"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -142,9 +143,15 @@ type Result struct {
 // FirstLine is the first line of stdout that is not blank.
 func (r Result) FirstLine() string { return firstLine(r.Stdout) }
 
+// nodeCrash finds the cause in the report of an uncaught exception, which ends with a version.
+var nodeCrash = regexp.MustCompile(`(?m)^(\w*Error\b.*)(?s:.*)^Node\.js v.*\z`)
+
 // LastError is the last line of stderr that is not blank. A traceback has its cause there.
 func (r Result) LastError() string {
 	text := strings.TrimSpace(r.Stderr)
+	if m := nodeCrash.FindStringSubmatch(text); m != nil {
+		return m[1]
+	}
 	return strings.TrimSpace(text[strings.LastIndexByte(text, '\n')+1:])
 }
 
@@ -218,6 +225,11 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 	path := "/proc/self/fd/3"
 	if !sealed {
 		path = program.Name()
+	} else if needsRealPath(program) {
+		path = filepath.Join(private, "check"+filepath.Ext(c.Program))
+		if _, err := image.CopyFile(program, path); err != nil {
+			return Result{}, err
+		}
 	}
 	for {
 		cmd := exec.Command(path, args...)
@@ -229,6 +241,16 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
+}
+
+var nodeScript = regexp.MustCompile(`^#!.*[/ ]node(js)?\s`)
+
+// needsRealPath reports whether a script is for Node.js, which resolves symbolic links and so
+// cannot open a file in memory through /proc.
+func needsRealPath(program io.ReaderAt) bool {
+	head := make([]byte, 256)
+	n, _ := program.ReadAt(head, 0) // it may be shorter
+	return nodeScript.Match(head[:n])
 }
 
 // writeComparison uses a file because the comparison can exceed the size limit of a variable.
