@@ -11,10 +11,12 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/archivereport"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/internal/restore"
+	"github.com/dodona-project/dodona/internal/restoremark"
 )
 
 func restoreCommand(a *cliapp.App) *cobra.Command {
 	var dir, config string
+	var redisRestored bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE (--data-dir DIR | --config FILE)",
 		Short: "Restore a backup into an embedded store or an empty Redis",
@@ -51,6 +53,11 @@ segments and cluster plugins to the data directory and changes nothing else.`,
 				return err
 			}
 			dir := got.DataDir
+			if redisRestored {
+				if err := restoremark.Set(dir); err != nil {
+					return cliapp.Failf("STORE", "restore: %v", err)
+				}
+			}
 			archive := fmt.Sprintf("restored %d audit archive files into %s", got.ArchiveFiles, filepath.Join(dir, "segments"))
 			if !got.Archive {
 				archive = "this backup does not include the audit archive; copy segments/ separately"
@@ -60,12 +67,15 @@ segments and cluster plugins to the data directory and changes nothing else.`,
 				lines = append(lines, fmt.Sprintf("restored %s into %s", args[0], cmp.Or(got.Redis, filepath.Join(dir, "store.db"))))
 			}
 			lines = append(lines, archive)
+			if artifacts, _ := os.ReadDir(filepath.Join(dir, "cluster-plugins", "_artifacts")); len(artifacts) > 0 {
+				lines = append(lines, fmt.Sprintf("the host has %d files of cluster plugins, which run if plugins.signing_keys_file has their key", len(artifacts)))
+			}
 			for _, key := range []string{"ca", "attestation.key"} {
 				if _, err := os.Stat(filepath.Join(dir, key)); err != nil {
 					lines = append(lines, filepath.Join(dir, key)+" is missing: backups contain no keys, so copy it first if the host had one")
 				}
 			}
-			if got.Store {
+			if got.Store || redisRestored {
 				lines = append(lines, "start the host once its keys are in place",
 					"then check dona status and run dona store release; until then, the host stops no instance")
 			}
@@ -78,5 +88,6 @@ segments and cluster plugins to the data directory and changes nothing else.`,
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped host")
 	cmd.Flags().StringVar(&config, "config", "", "configuration file of the stopped host; required for Redis")
+	cmd.Flags().BoolVar(&redisRestored, "redis-restored", false, "Redis was restored too: hosts stop no instance until dona store release")
 	return cmd
 }
