@@ -3,11 +3,13 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/dodona-project/dodona/host/internal/apply"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -29,6 +31,9 @@ func newEvaluationsServer(c *ControlPlane) donav1.EvaluationsServer {
 
 func (s *evaluationsServer) EvaluateChecks(ctx context.Context, req *donav1.EvaluateChecksRequest) (*donav1.EvaluateChecksReply, error) {
 	specs, err := s.rolloutsOf(ctx, req)
+	if problems, ok := errors.AsType[apply.InvalidFiles](err); ok {
+		return &donav1.EvaluateChecksReply{Problems: problems}, nil
+	}
 	for _, spec := range specs {
 		err = cmp.Or(err, s.files.authorizeStep(ctx, spec))
 	}

@@ -3,14 +3,10 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
+	"github.com/dodona-project/dodona/internal/querylint"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
@@ -35,24 +31,20 @@ func (s State) tooEarly(q Query, c Check, now time.Time) bool {
 	return q.delay > 0 && cmp.Or(c.Began, now).Sub(s.StepStarted) < q.delay && (c.Verdict == Missing || tooLow)
 }
 
-// callWithRecent is call for the end of a step. A query over the whole step would still pass
-// if its data had stopped halfway, so the same query must also find data within the delay.
+// callWithRecent is call for the end of a step, when the query must also find recent data.
 func (c *Controller) callWithRecent(ctx context.Context, req *pluginv1.EvaluateRequest, timeout time.Duration) (Measurement, error) {
-	delay, shortened := seconds(req.Query.DelaySeconds), proto.CloneOf(req)
-	shortened.StepStartedAt = timestamppb.New(c.o.WallClock().Add(-delay))
 	var recent Measurement
 	var recentErr error
 	var second sync.WaitGroup // both calls must finish within one claim
-	second.Go(func() { recent, recentErr = c.call(ctx, shortened, timeout) })
+	if shortened := querylint.Recent(req, c.o.WallClock()); shortened != nil {
+		second.Go(func() { recent, recentErr = c.call(ctx, shortened, timeout) })
+	}
 	whole, err := c.call(ctx, req, timeout)
 	second.Wait()
-	// The bounds and min_denominator are meant for a whole step, so any value is enough.
-	empty := strings.Contains(recent.Detail, "no series:") || strings.Contains(recent.Detail, "no data:")
-	if err != nil || judged(req.Query, whole) != Pass || recentErr == nil && !recent.failed && !empty {
+	stopped := querylint.Stopped(req.Query, recent.Detail)
+	if err != nil || judged(req.Query, whole) != Pass || recentErr == nil && !recent.failed && stopped == "" {
 		return whole, err
 	}
-	if empty {
-		recent.Detail = fmt.Sprintf("no data in the last %s: it has stopped, or the check's delay is too short", delay)
-	}
+	recent.Detail = cmp.Or(stopped, recent.Detail)
 	return recent, recentErr
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -113,7 +112,7 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 		callCtx, release = c.holdClaim(ctx, key, q, result)
 	}
 	call := c.call
-	if result.overtime && q.delay > 0 && querylint.ReadsPeriod(req.Query) {
+	if result.overtime {
 		call = c.callWithRecent
 	}
 	if result.Took, err = call(callCtx, req, q.Timeout); err != nil {

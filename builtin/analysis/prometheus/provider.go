@@ -128,7 +128,7 @@ func ratio(ctx context.Context, req *pluginv1.EvaluateRequest, config Config) *p
 	}
 	reply := config.reply(req.GetQuery(), ratios, both)
 	if len(upper) == 0 && req.GetDryRun() && reply.HasValue {
-		reply.Detail = "the numerator matched no series and counts as 0; check its spelling"
+		reply.Detail = "the numerator matched no series and counts as 0, as a mistyped one would"
 	}
 	return reply
 }

@@ -7,10 +7,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
+
+// InvalidFiles is the error for files with problems.
+type InvalidFiles []*donav1.FileProblem
+
+func (InvalidFiles) Error() string { return "the files are invalid" }
 
 // Templates returns the rollout that each service in files would start, for a dry run. The canary
 // is the file's variant, and may be empty. The caller authorizes the results.
@@ -24,8 +28,7 @@ func (a *Applier) Templates(ctx context.Context, caller Caller, files []*donav1.
 		return nil, err
 	}
 	if problems := problemsOf(docs); len(problems) > 0 {
-		first := problems[0]
-		return nil, refusal.New(refusal.Invalid, "%s:%d:%d: %s", first.File, first.Line, first.Column, first.Message)
+		return nil, InvalidFiles(problems)
 	}
 	for _, d := range slices.DeleteFunc(docs, func(d *document) bool { return d.service == "" }) {
 		p := &plan{run: r, doc: d, result: &donav1.ServiceChanges{}}

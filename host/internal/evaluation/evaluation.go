@@ -75,6 +75,9 @@ func (s *Service) Evaluate(ctx context.Context, actor string, specs []*donav1.St
 			return nil, refusal.Field("files", "have more than %d checks; evaluate them in groups", maxChecks)
 		}
 	}
+	if len(checks) == 0 && req.Replay {
+		o.warn("the service's template has no check; name one with --query, --provider or --analysis-file")
+	}
 	for _, check := range checks {
 		if !req.Replay {
 			o.addDryRun(ctx, check)
@@ -177,12 +180,19 @@ func (o *operation) addDryRun(ctx context.Context, req *pluginv1.EvaluateRequest
 		o.warn(fmt.Sprintf("%s of %s has no endpoint, so it may have no data; you can name the variant that serves as the canary", req.CanaryVariant, req.Service))
 	}
 	o.calls = append(o.calls, func() *donav1.CheckEvaluation {
+		recent := querylint.Recent(req, time.Now())
 		result := &donav1.CheckEvaluation{Service: req.Service, Name: q.Name, CanaryVariant: req.CanaryVariant, Advisory: q.Advisory, Queries: expand(req)}
 		if skipped != nil {
 			result.Detail = skipped.Error()
 			return result
 		}
 		reply := plugintrial.Evaluate(ctx, o.Plugins, req)
+		if recent != nil && reply.Verdict == donav1.Verdict_VERDICT_PASS {
+			expand(recent)
+			if stopped := querylint.Stopped(q, plugintrial.Evaluate(ctx, o.Plugins, recent).Detail); stopped != "" {
+				reply.Verdict, reply.Detail = donav1.Verdict_VERDICT_MISSING, stopped
+			}
+		}
 		result.Verdict, result.Value, result.HasValue, result.Detail = reply.Verdict, reply.Value, reply.HasValue, reply.Detail
 		result.Response = strings.ToValidUTF8(string(reply.Evidence[:min(len(reply.Evidence), maxResponse)]), "\uFFFD")
 		return result

@@ -105,6 +105,7 @@ type EvaluateChecksReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Results       []*CheckEvaluation     `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"` // one for each check; in a replay, for each check and rollout
 	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Problems      []*FileProblem         `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"` // if there are any, nothing was evaluated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +150,13 @@ func (x *EvaluateChecksReply) GetResults() []*CheckEvaluation {
 func (x *EvaluateChecksReply) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *EvaluateChecksReply) GetProblems() []*FileProblem {
+	if x != nil {
+		return x.Problems
 	}
 	return nil
 }
@@ -391,10 +399,11 @@ const file_dona_v1_evaluation_proto_rawDesc = "" +
 	"\arollout\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\arollout\x12*\n" +
 	"\x05files\x18\x03 \x03(\v2\x14.dona.v1.ServiceFileR\x05files\x12\x16\n" +
 	"\x06replay\x18\x04 \x01(\bR\x06replay\x12\x10\n" +
-	"\x03run\x18\x05 \x03(\tR\x03run\"e\n" +
+	"\x03run\x18\x05 \x03(\tR\x03run\"\x97\x01\n" +
 	"\x13EvaluateChecksReply\x122\n" +
 	"\aresults\x18\x01 \x03(\v2\x18.dona.v1.CheckEvaluationR\aresults\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xfd\x03\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x120\n" +
+	"\bproblems\x18\x03 \x03(\v2\x14.dona.v1.FileProblemR\bproblems\"\xfd\x03\n" +
 	"\x0fCheckEvaluation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12%\n" +
@@ -445,27 +454,29 @@ var file_dona_v1_evaluation_proto_goTypes = []any{
 	nil,                              // 5: dona.v1.CheckEvaluation.QueriesEntry
 	(*StartRolloutRequest)(nil),      // 6: dona.v1.StartRolloutRequest
 	(*ServiceFile)(nil),              // 7: dona.v1.ServiceFile
-	(Verdict)(0),                     // 8: dona.v1.Verdict
-	(RolloutStatus_State)(0),         // 9: dona.v1.RolloutStatus.State
-	(*anypb.Any)(nil),                // 10: google.protobuf.Any
+	(*FileProblem)(nil),              // 8: dona.v1.FileProblem
+	(Verdict)(0),                     // 9: dona.v1.Verdict
+	(RolloutStatus_State)(0),         // 10: dona.v1.RolloutStatus.State
+	(*anypb.Any)(nil),                // 11: google.protobuf.Any
 }
 var file_dona_v1_evaluation_proto_depIdxs = []int32{
 	6,  // 0: dona.v1.EvaluateChecksRequest.rollout:type_name -> dona.v1.StartRolloutRequest
 	7,  // 1: dona.v1.EvaluateChecksRequest.files:type_name -> dona.v1.ServiceFile
 	2,  // 2: dona.v1.EvaluateChecksReply.results:type_name -> dona.v1.CheckEvaluation
-	8,  // 3: dona.v1.CheckEvaluation.verdict:type_name -> dona.v1.Verdict
-	5,  // 4: dona.v1.CheckEvaluation.queries:type_name -> dona.v1.CheckEvaluation.QueriesEntry
-	9,  // 5: dona.v1.CheckEvaluation.outcome:type_name -> dona.v1.RolloutStatus.State
-	10, // 6: dona.v1.GetRolloutRecordsReply.records:type_name -> google.protobuf.Any
-	0,  // 7: dona.v1.Evaluations.EvaluateChecks:input_type -> dona.v1.EvaluateChecksRequest
-	3,  // 8: dona.v1.Evaluations.GetRolloutRecords:input_type -> dona.v1.GetRolloutRecordsRequest
-	1,  // 9: dona.v1.Evaluations.EvaluateChecks:output_type -> dona.v1.EvaluateChecksReply
-	4,  // 10: dona.v1.Evaluations.GetRolloutRecords:output_type -> dona.v1.GetRolloutRecordsReply
-	9,  // [9:11] is the sub-list for method output_type
-	7,  // [7:9] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	8,  // 3: dona.v1.EvaluateChecksReply.problems:type_name -> dona.v1.FileProblem
+	9,  // 4: dona.v1.CheckEvaluation.verdict:type_name -> dona.v1.Verdict
+	5,  // 5: dona.v1.CheckEvaluation.queries:type_name -> dona.v1.CheckEvaluation.QueriesEntry
+	10, // 6: dona.v1.CheckEvaluation.outcome:type_name -> dona.v1.RolloutStatus.State
+	11, // 7: dona.v1.GetRolloutRecordsReply.records:type_name -> google.protobuf.Any
+	0,  // 8: dona.v1.Evaluations.EvaluateChecks:input_type -> dona.v1.EvaluateChecksRequest
+	3,  // 9: dona.v1.Evaluations.GetRolloutRecords:input_type -> dona.v1.GetRolloutRecordsRequest
+	1,  // 10: dona.v1.Evaluations.EvaluateChecks:output_type -> dona.v1.EvaluateChecksReply
+	4,  // 11: dona.v1.Evaluations.GetRolloutRecords:output_type -> dona.v1.GetRolloutRecordsReply
+	10, // [10:12] is the sub-list for method output_type
+	8,  // [8:10] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_evaluation_proto_init() }

@@ -34,7 +34,7 @@ type EvaluationsClient interface {
 	// start a rollout with these checks.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: a file, a setting or a check is invalid, or run names no check.
+	// - INVALID_ARGUMENT: a setting or a check is invalid, or run names no check.
 	// - PERMISSION_DENIED: the caller could not start this rollout.
 	// - NOT_FOUND: the service to replay does not exist.
 	// - RESOURCE_EXHAUSTED: this host is already running four of these calls.
@@ -95,7 +95,7 @@ type EvaluationsServer interface {
 	// start a rollout with these checks.
 	//
 	// Errors:
-	// - INVALID_ARGUMENT: a file, a setting or a check is invalid, or run names no check.
+	// - INVALID_ARGUMENT: a setting or a check is invalid, or run names no check.
 	// - PERMISSION_DENIED: the caller could not start this rollout.
 	// - NOT_FOUND: the service to replay does not exist.
 	// - RESOURCE_EXHAUSTED: this host is already running four of these calls.

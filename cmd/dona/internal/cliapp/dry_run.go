@@ -1,6 +1,7 @@
 package cliapp
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -48,6 +49,10 @@ func (a *App) EvaluateChecks(c *Conn, cmd *cobra.Command, req *donav1.EvaluateCh
 	})
 	for _, warning := range reply.GetWarnings() {
 		a.Warnf("%s", render.Clean(warning))
+	}
+	for _, p := range reply.GetProblems() {
+		fmt.Fprintln(a.Stderr, render.Clean(fmt.Sprintf("%s:%d:%d: %s", p.File, p.Line, p.Column, p.Message)))
+		err = Configf("the files are invalid")
 	}
 	return reply, err
 }

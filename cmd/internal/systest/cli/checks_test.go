@@ -102,6 +102,7 @@ func (b *checkBench) dryRuns() {
 		b.Error("the script ran, or the file was applied")
 	}
 	b.mustPrint(0, "the cart works", "dona apply -f web.yaml --dry-run --run smoke")
+	b.mustPrint(3, "bad.yaml:2:", "dona apply --dry-run -f "+b.Write("bad.yaml", "service: web\nrolout: {}\n"))
 	b.mustPrint(2, "not one of the checks", "dona apply -f web.yaml --dry-run --run smok")
 
 	wrongPath := httptest.NewServer(http.NotFoundHandler())
@@ -145,7 +146,8 @@ func (b *checkBench) restore() {
 	b.setenv("DONA_HOST=" + h.GRPC)
 	b.awaitOutput("dona store check", "lacks the files of cluster plugin my-check")
 	h.StopWith(syscall.SIGTERM)
-	b.sh("dona store restore archive --data-dir %s", h.DataDir)
+	b.sh("dona store restore archive --redis-restored --data-dir %s", h.DataDir)
 	h.Launch()
 	b.awaitOutput("dona rollout replay web --max errors=0.05 --provider errors=my-check", "BREACH")
+	b.mustPrint(0, "released the store", "dona store release")
 }

@@ -95,7 +95,12 @@ func (r recipe) rollOut(app *application) {
 			})
 		})
 	}
-	records, err := (&evaluation.Service{Store: st, Rollouts: c}).Records(t.Context(), "bad")
+	checks := &evaluation.Service{Store: st, Rollouts: c, Plugins: r.plugins}
+	dryRun, err := checks.Evaluate(t.Context(), "test", []*donav1.StartRolloutRequest{r.rollout("silent")}, &donav1.EvaluateChecksRequest{})
+	if err != nil || dryRun.Results[0].Verdict != donav1.Verdict_VERDICT_MISSING {
+		t.Errorf("dry run after the data stopped: %v, %v", dryRun, err)
+	}
+	records, err := checks.Records(t.Context(), "bad")
 	must(t, err)
 	record := records.Rollouts[0]
 	if got := replay.Rollout(record, r.query, plugintrial.Replayer(t.Context(), r.plugins)); got.Verdict != donav1.Verdict_VERDICT_BREACH {
