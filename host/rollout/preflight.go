@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/querylint"
@@ -27,15 +28,14 @@ const (
 
 // preflight tries each deciding query once and returns an error if a backend rejects one.
 // Any other failure of a backend is a warning, at the query's index: the rollout will hold.
-func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequest) (warnings []string, err error) {
+func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequest) (warnings [limits.AnalysisQueries]string, err error) {
 	p, ok := c.o.Analyzer.(preflighter)
 	if !ok {
-		return nil, nil
+		return warnings, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout+slack)
 	defer cancel()
 	errs := make([]error, len(req.GetAnalysis()))
-	warnings = make([]string, len(errs))
 	var trials sync.WaitGroup
 	for i := range errs {
 		q := asked(req, i)
@@ -62,7 +62,7 @@ func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequ
 }
 
 // Warnings describes the checks whose backend failed in the preflight.
-func (p *Prepared) Warnings() []string { return withoutEmpty(slices.Clone(p.warnings)) }
+func (p *Prepared) Warnings() []string { return withoutEmpty(slices.Clone(p.warnings[:])) }
 
 // CheckWarnings describes likely mistakes in the checks of a service's template and live rollout.
 func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []string, err error) {

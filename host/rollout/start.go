@@ -56,8 +56,8 @@ type Prepared struct {
 	req  *donav1.StartRolloutRequest
 	away error // a plugin could not say whether it takes its query
 
-	warnings       []string // from the preflight, by query
-	crashesSinceMS int64    // an automatic rollout also counts crashes from before its start
+	warnings       [limits.AnalysisQueries]string // from the preflight, by query
+	crashesSinceMS int64                          // an automatic rollout also counts crashes from before its start
 
 	replaced, begun *statev1.Rollout // what the last Start wrote; nil = nothing
 }
@@ -336,7 +336,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	service := spec.GetService()
 	now := toMS(tx.Now())
 	r := &statev1.Rollout{
-		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1, PreflightWarnings: p.warnings,
+		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1, PreflightWarnings: p.warnings[:len(spec.Analysis)],
 		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
 		FallbackVariant: fallbackFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
 	}
