@@ -89,6 +89,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if len(next.Reporters) > 0 {
 			detail["reporters"] = audit.Value(next.Reporters)
 		}
+		if next.UpstreamTimeoutMs > 0 {
+			detail["upstream_timeout_ms"] = fmt.Sprint(next.UpstreamTimeoutMs)
+		}
 		if next.LastResortDisabled {
 			detail["last_resort"] = "false"
 		}
