@@ -216,7 +216,8 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	}
 	// The compare gate must see a missing route even if another variant then serves it.
 	sample := a.sample(how == flight.Completed)
-	if (sample.Share == 0 || sample.ForeignAsset) && a.hop.visit != nil && a.hop.visit.misrouted(a.resp, a.pick.Endpoint.Variant) {
+	v, variant := a.hop.visit, a.pick.Endpoint.Variant
+	if v.lostSession(a.resp, variant) || (sample.Share == 0 || sample.ForeignAsset) && v != nil && v.misrouted(a.resp, variant) {
 		a.pick.Cancel()
 	} else {
 		a.pick.report(result, sample)

@@ -27,7 +27,7 @@ func (h *hop) tryStandby(req *http.Request, pick *Pick) {
 		return
 	}
 	readOnly := (req.Method == "" || req.Method == http.MethodGet || req.Method == http.MethodHead) && req.Header.Get("Upgrade") == ""
-	if !readOnly || routename.HashedAsset(req.URL.Path) {
+	if !readOnly || routename.HashedAsset(req.URL.Path) || isSocketIO(req.URL) {
 		return
 	}
 	if rand.Uint32N(10_000) < standby.TrialBasisPoints {

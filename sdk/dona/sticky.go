@@ -44,6 +44,7 @@ type visit struct {
 	// Requests that are neither, such as those of API clients, have both set to false.
 	page     bool // a browser loads a page
 	fromPage bool // an open page makes the request
+	session  bool // it continues a Socket.IO session, and is routed as if a page made it
 
 	retriable bool // another variant may be tried if the resource is missing
 	code      bool // the path names a script or a style sheet
@@ -76,6 +77,9 @@ func newVisit(service *Service, req *http.Request) *visit {
 	} else { // browsers omit Sec-Fetch-* on plain HTTP
 		v.page = strings.HasPrefix(req.Header.Get("Accept"), "text/html")
 		v.fromPage = !v.page && (req.Referer() != "" || req.Header.Get("Origin") != "")
+	}
+	if v.session = continuesSession(req.URL); v.session {
+		v.page, v.fromPage = false, true
 	}
 	v.retriable = !v.page && !hasBody(req) && (req.Method == http.MethodGet || req.Method == http.MethodHead)
 	v.code = slices.Contains([]string{".js", ".mjs", ".css"}, path.Ext(req.URL.Path))

@@ -2,6 +2,8 @@ package dona
 
 import (
 	"crypto/hmac"
+	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,4 +70,21 @@ func (v *visit) pin(e Endpoint) bool {
 	}
 	v.pins = pins
 	return true
+}
+
+func isSocketIO(u *url.URL) bool { return strings.Contains(u.RawQuery, "EIO=") }
+
+// continuesSession recognizes the requests that follow a Socket.IO handshake. Outside a browser,
+// nothing else distinguishes them from API calls, which change variant at a rollout's steps.
+func continuesSession(u *url.URL) bool {
+	return isSocketIO(u) && u.Query().Has("sid")
+}
+
+// lostSession reports whether a variant rejected a session that another variant may have opened.
+// That happens to a healthy canary, for example when a visitor opens a second tab.
+func (v *visit) lostSession(resp *http.Response, variant string) bool {
+	return v != nil && v.session && resp != nil && resp.StatusCode == http.StatusBadRequest &&
+		slices.ContainsFunc(v.pins, func(pin string) bool {
+			return strings.HasPrefix(pin, pinMark+v.prefix) && !strings.HasPrefix(pin, v.pinPrefix(variant))
+		})
 }

@@ -4,8 +4,10 @@ package proxy_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -66,4 +68,34 @@ func TestReplicaAffinity(t *testing.T) {
 	v = visitorOf(proxies[0], "b")
 	failing.Store("b")
 	stays("after an ejection", v, leaves("an ejection", v, proxies[0], "b"))
+}
+
+func TestSessionsDuringARollout(t *testing.T) {
+	long(t)
+	const handshake = "/socket.io/?EIO=4"
+	s := newSite(t, func(variant string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			if sid := r.FormValue("sid"); sid != "" && sid != variant {
+				w.WriteHeader(http.StatusBadRequest)
+			}
+			fmt.Fprint(w, variant)
+		}
+	})
+	p := s.addProxy("--service", "web", "--sticky", "--failure-status", "400")
+	var v visitor
+	equal(t, "handshake", v.get(p, handshake), "200 v1")
+	s.change("rollout start web --stable v1 --canary v2 --steps 100 --step 1h --min-requests 1000")
+	equal(t, "open session", v.get(p, handshake+"&sid=v1"), "200 v1")
+	equal(t, "next handshake", v.get(p, handshake), "200 v2")
+	equal(t, "session of another variant", v.get(p, handshake+"&sid=v1"), "400 v2")
+	equal(t, "session that the canary lost", visitorOf(p, "v2").get(p, handshake+"&sid=lost"), "400 v2")
+	p.terminate()
+	p.wait() // it sends its last report
+	systest.Until(t, "three requests and one failure of the canary", func() bool {
+		var status struct {
+			Stats []struct{ Variant, Requests, Errors string }
+		}
+		systest.Must(t, json.Unmarshal(s.dona("status", "web", "--json"), &status))
+		return strings.Contains(fmt.Sprint(status.Stats), "{v2 3 1}")
+	})
 }
