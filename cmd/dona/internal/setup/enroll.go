@@ -49,7 +49,7 @@ func (p *Plan) Invite(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, err := json.Marshal(Invitation{Settings{Service: s.Service, Command: s.Command, Health: s.Health, Remote: s.Advertise}, c})
+	text, err := json.Marshal(Invitation{Settings{Service: s.Service, Command: s.Command, Health: s.Health, HealthHost: s.HealthHost, Remote: s.Advertise}, c})
 	return invitationPrefix + base64.RawURLEncoding.EncodeToString(text), err
 }
 

@@ -19,15 +19,16 @@ import (
 
 // Settings describe a machine. They are saved, so a later run needs only those that change.
 type Settings struct {
-	Service   string   `json:"service"`
-	Command   []string `json:"command,omitempty"`
-	Health    string   `json:"health,omitempty"`
-	Domains   []string `json:"domains,omitempty"` // as autotls.Domain returns them
-	Listen    string   `json:"listen,omitempty"`  // plain HTTP, instead of Domains
-	ACMEURL   string   `json:"acme_url,omitempty"`
-	ACMEEmail string   `json:"acme_email,omitempty"`
-	Advertise string   `json:"advertise,omitempty"` // at which other machines reach this one's host
-	Remote    string   `json:"remote,omitempty"`    // the Advertise of the machine that this one joined
+	Service    string   `json:"service"`
+	Command    []string `json:"command,omitempty"`
+	Health     string   `json:"health,omitempty"`
+	HealthHost string   `json:"health_host,omitempty"` // the site's first domain, which the application accepts as Host
+	Domains    []string `json:"domains,omitempty"`     // as autotls.Domain returns them
+	Listen     string   `json:"listen,omitempty"`      // plain HTTP, instead of Domains
+	ACMEURL    string   `json:"acme_url,omitempty"`
+	ACMEEmail  string   `json:"acme_email,omitempty"`
+	Advertise  string   `json:"advertise,omitempty"` // at which other machines reach this one's host
+	Remote     string   `json:"remote,omitempty"`    // the Advertise of the machine that this one joined
 }
 
 // Joined reports whether the machine uses the host and the proxy of another.
@@ -89,7 +90,7 @@ func (s Settings) validate() error {
 	if s.Advertise != "" && !routable(s.Advertise) {
 		return fmt.Errorf("--advertise must be an IP address or a DNS name with a dot that other machines can reach, without a port, got %q", s.Advertise)
 	}
-	for _, word := range slices.Concat(s.Command, []string{s.Health, s.ACMEURL}) {
+	for _, word := range slices.Concat(s.Command, []string{s.Health, s.HealthHost, s.ACMEURL}) {
 		if strings.ContainsFunc(word, unicode.IsControl) || !utf8.ValidString(word) {
 			return fmt.Errorf("%q contains a control character or invalid UTF-8", word)
 		}
@@ -112,7 +113,7 @@ func (r Request) resolve(saved Settings) (Settings, error) {
 			return s, errors.New("this machine runs its own host; use --join on the new machine")
 		}
 		if saved.Service == "" {
-			saved.Command, saved.Health = r.Join.Command, r.Join.Health
+			saved.Command, saved.Health, saved.HealthHost = r.Join.Command, r.Join.Health, r.Join.HealthHost
 		}
 		saved.Remote = r.Join.Remote
 	}
@@ -125,6 +126,9 @@ func (r Request) resolve(saved Settings) (Settings, error) {
 	}
 	if len(s.Domains) == 0 && s.Listen == "" {
 		s.Domains, s.Listen = saved.Domains, saved.Listen
+	}
+	if s.HealthHost = saved.HealthHost; len(s.Domains) > 0 && !slices.Contains(s.Domains, s.HealthHost) {
+		s.HealthHost = s.Domains[0]
 	}
 	if len(s.Domains) > 0 {
 		s.ACMEURL, s.ACMEEmail = cmp.Or(s.ACMEURL, saved.ACMEURL), cmp.Or(s.ACMEEmail, saved.ACMEEmail)

@@ -132,7 +132,7 @@ func TestRepeatKeepsSettingsAndEdits(t *testing.T) {
 		t.Errorf("warnings: %q", p.Warnings)
 	}
 	m.wantFile("/etc/dona/web.env", "SECRET=1")
-	m.wantFile("/etc/dona/web.env.new", "--health /up")
+	m.wantFile("/etc/dona/web.env.new", "--health /up --health-host example.com")
 	if err := os.Remove(m.path("/etc/dona/web.env.new")); err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +181,7 @@ func TestDomainOfAnotherMachine(t *testing.T) {
 func TestAdvertiseAndJoin(t *testing.T) {
 	first := newMachine(t)
 	r := site("example.com")
-	r.Command = []string{"serve", "a $b"}
+	r.Command, r.Health = []string{"serve", "a $b"}, "/up"
 	first.setup(r, "")
 	first.wantFile(hostConfig, "127.0.0.1:7600")
 	r.Advertise = "10.0.0.1"
@@ -215,6 +215,8 @@ func TestAdvertiseAndJoin(t *testing.T) {
 		t.Errorf("the token is in a command line:\n%s", all)
 	}
 	second.wantFile("/etc/dona/web.env", "DONA_HOST=10.0.0.1:7600")
+	second.wantFile("/etc/dona/web.env", "--health-host example.com")
+	second.wantFile("/etc/dona/web.env", "FORWARDED_ALLOW_IPS=10.0.0.1")
 	second.wantFile("/etc/dona/web.env", `COMMAND="serve 'a \$b'"`)
 	second.setup(site("example.com"), "run this command there")
 }

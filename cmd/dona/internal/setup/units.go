@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"net"
 	"regexp"
 	"strings"
 )
@@ -69,8 +70,14 @@ func applicationFiles(s Settings, template string) []file {
 	var args []string
 	if s.Health != "" {
 		args = []string{"--health", s.Health}
+		if s.HealthHost != "" {
+			args = append(args, "--health-host", s.HealthHost)
+		}
 	}
 	env := "DONA_HOST=" + s.hostAddress(grpcPort) + "\n" + wordsVariable("RUN_ARGS", args) + wordsVariable("COMMAND", s.Command)
+	if net.ParseIP(s.Remote) != nil { // otherwise they see plain HTTP, and a redirect to HTTPS loops
+		env += "# gunicorn and uvicorn trust the X-Forwarded-* headers of this proxy.\nFORWARDED_ALLOW_IPS=" + s.Remote + "\n"
+	}
 	_, unit, _ := strings.Cut(template, "[Unit]") // without the instructions for copying it
 	return []file{
 		{localUnits + s.Service + "@.service", header + "[Unit]" + unit, 0o644, ""},
