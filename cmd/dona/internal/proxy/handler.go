@@ -183,8 +183,9 @@ func (w *response) finish() {
 	w.limitWrite(true) // for the data that is still buffered
 	if w.upload != nil {
 		w.upload.detach()
-		if w.request.ProtoMajor == 1 && w.uploading() && w.status != http.StatusSwitchingProtocols && (w.complete || w.status != statusClientClosed) {
-			w.upload.discard()
+		sent := w.Header().Get("Content-Length") == strconv.FormatInt(w.bytes, 10)
+		if (w.request.ProtoMajor == 1 || sent) && w.uploading() && w.status != http.StatusSwitchingProtocols && (w.complete || w.status != statusClientClosed) {
+			w.upload.discard(sent)
 		}
 	}
 }
