@@ -39,7 +39,7 @@ SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/
 # go test starts packages in this order: the slowest first, and those that mostly wait
 # between those that use the CPU.
 ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./cmd/internal/systest/{cli,twohosts} ./host/pool ./plugins ./builtin ./host/store/redis \
-  ./cmd/dona/internal/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
+  ./host/internal/pluginadmin/recipes ./cmd/dona/internal/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request and storage paths.
 RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \

@@ -160,6 +160,7 @@ func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	if p.start, err = p.prepare(ctx, req); err != nil {
 		return p.doc.report(err, "rollout")
 	}
+	p.result.Warnings = append(p.result.Warnings, p.start.Warnings()...)
 	first := req.Schedule[0].BasisPoints
 	c := &donav1.SettingChange{Path: "variant", Action: "start", Before: stable + "\n", After: req.CanaryVariant + "\n", MovedBasisPoints: first}
 	c.Impact = []string{fmt.Sprintf("starts a rollout; step 1 of %d moves %s of users to %s", len(req.Schedule), formatShare(first), req.CanaryVariant)}

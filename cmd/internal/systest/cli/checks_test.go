@@ -113,6 +113,8 @@ func (b *checkBench) dryRuns() {
 		strings.TrimSpace(b.sh("dona token create ci --role deployer --service web 2>/dev/null")))
 	b.mustPrint(1, "a deployer may query only", deployer+start+" --dry-run")
 	b.mustPrint(0, "PASS", deployer+"dona apply -f web.yaml --dry-run")
+	b.Write("v7.yaml", fmt.Sprintf(checkedService+"variant: v7\n", "{name: e, query: x, max: 1, prometheus_url: '"+wrongPath.URL+"'}"))
+	b.awaitOutput("dona apply --retry -f v7.yaml; dona rollout abort web", "will hold the rollout while its backend fails: unreachable: the server returned 404")
 	b.mustPrint(0, "check e has no delay", start)
 	// A preflight that times out gives no warning.
 	b.untilPrinted("check e will hold the rollout while its backend fails", "dona rollout abort web; "+start)
