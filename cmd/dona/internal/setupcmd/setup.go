@@ -40,7 +40,7 @@ COMMAND (default ./start) runs in /srv/SERVICE/VARIANT. Its port is in $PORT, an
 {port} in the arguments. With --domain, you accept the terms of service of the CA.
 
 You can repeat the command. It remembers its settings, and keeps files that you have edited.`,
-		Example: `  dona setup web --domain example.com --health /up -- gunicorn -b '0.0.0.0:{port}' app:app
+		Example: `  dona setup web --domain example.com --health /up -- gunicorn --threads 8 -b '0.0.0.0:{port}' app:app
   dona setup web --advertise 10.0.0.1 --invite
   dona setup web --join INVITATION --start v2`,
 		Args: func(cmd *cobra.Command, args []string) error {
