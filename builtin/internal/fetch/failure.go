@@ -70,7 +70,7 @@ func OK(req *http.Request, peer string) ([]byte, error) {
 	default:
 		f.Permanent = false
 	}
-	if f.Permanent && Temporary(header.Get("X-Amzn-Errortype")+" "+string(body)) {
+	if f.Permanent && status != http.StatusUnauthorized && Temporary(header.Get("X-Amzn-Errortype")+" "+string(body)) {
 		f.Permanent, reason = false, "unreachable"
 	}
 	f.Text = fmt.Sprintf("%s: the %s returned %d", reason, peer, status)
@@ -95,7 +95,7 @@ func waitTime(value string) time.Duration {
 }
 
 var (
-	temporaryError = regexp.MustCompile(`(?i)\b(throttl(ed|ing)(exception)?|rate (limit )?exceeded|(request|rate)limitexceeded|too[ _]?many[ _]?requests|time ?out|timed out|deadline exceeded|try again|temporarily)\b`)
+	temporaryError = regexp.MustCompile(`(?i)\b(throttl(ed|ing)(exception)?|rate (limit )?exceeded|(request|rate)limitexceeded|too[ _]?many[ _]?requests|time ?out|timed out|deadline exceeded|try again later|temporarily)\b`)
 	// The message of a syntax error may quote the query, which can contain any word.
 	syntaxError = regexp.MustCompile(`(?i)pars(e|ing)|syntax|bad_data`)
 )

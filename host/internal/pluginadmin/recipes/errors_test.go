@@ -21,6 +21,7 @@ func TestVendorErrors(t *testing.T) {
 		{"CloudWatch", 400, `{"__type":"com.amazon.coral.availability#ThrottlingException","message":"Rate exceeded"}`, "MISSING false .*Rate exceeded"},
 		{"New Relic", 200, `{"data":{"actor":null},"errors":[{"message":"NRDB query duration exceeded the set timeout"}]}`, "MISSING false .*timeout"},
 		{"Loki", 400, "parse error at line 1, col 9: unexpected timeout\n", "MISSING true .*parse error at line 1"},
+		{"Loki", 401, "the session has timed out", "MISSING true"},
 		{"Datadog", 429, `{"errors":["Too many requests"]}`, "MISSING false 2m0s"},
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
