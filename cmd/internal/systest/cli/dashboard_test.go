@@ -27,7 +27,7 @@ func TestDashboardAndAlerts(t *testing.T) {
 	s.startMTLSHost("web")
 	s.sh("dona token create prometheus --role viewer >token")
 	proxyMetrics := s.Address()
-	s.start("proxy", "dona proxy --identity id-web --service web --listen %s --metrics-listen %s", s.Address(), proxyMetrics)
+	s.start("proxy", "dona proxy --identity id-web --service web --tls-cert id-web/cert.pem --tls-key id-web/key.pem --listen %s --metrics-listen %s", s.Address(), proxyMetrics)
 	s.settle("dona flag set empty dark --type bool")
 	s.Write("prometheus.yml", fmt.Sprintf(`global: {scrape_interval: 3s, evaluation_interval: 1s}
 rule_files: [deploy/prometheus/alerts.yml]
