@@ -27,9 +27,7 @@ type config struct {
 
 type quantile struct{}
 
-func main() {
-	plugin.Serve(plugin.AnalysisOf("latency-quantile", "0.1.0", quantile{}, plugin.Replay()))
-}
+func main() { plugin.Serve(plugin.AnalysisOf("latency-quantile", "0.1.0", quantile{})) }
 
 func (quantile) Configure(context.Context, config) error { return nil }
 
