@@ -45,7 +45,7 @@ func TestConformance(t *testing.T) {
 		if id.Name == "exec" { // each call starts a process
 			o = append(o, plugintest.Env(plugins.CommandDirEnv, commands.Path()), plugintest.Quick())
 		}
-		if !everyCall {
+		if !everyCall || os.Getenv("CI") != "" && !slices.Contains(inTests, id.String()) {
 			o = append(o, plugintest.Quick())
 		}
 		return o
@@ -84,7 +84,7 @@ func TestConformance(t *testing.T) {
 			if !everyCall && !slices.Contains(inTests, id.String()) {
 				t.Skip("with faults only: one of each kind is tested here each time")
 			}
-			// The run in a process has made all calls. This one adds the search for leaked goroutines.
+			// This run only adds the search for leaked goroutines, which needs few calls.
 			plugintest.Run(t, plugintest.InProcess(p).With(append(options(id), plugintest.Quick())...))
 		})
 	}

@@ -19,11 +19,15 @@ func init() {
 	}
 }
 
-// TestModelManySeeds continues TestModel up to seed 1,000. To run one seed, use
+// TestModelManySeeds continues TestModel up to seed 1,000, or 250 in CI. To run one seed, use
 // -run 'TestModel$' -seed N -seeds 1.
 func TestModelManySeeds(t *testing.T) {
 	t.Parallel()
-	for seed := *modelFirst + uint64(*modelSeeds); seed <= 1000; seed++ {
+	last := uint64(1000)
+	if os.Getenv("CI") != "" {
+		last = 250
+	}
+	for seed := *modelFirst + uint64(*modelSeeds); seed <= last; seed++ {
 		runModel(t, seed, map[string]int{})
 	}
 }

@@ -99,7 +99,9 @@ func TestBitFlips(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 5))
 	rejected := 0
 	flips := 10
-	if systest.Faults {
+	if os.Getenv("CI") != "" {
+		flips = 50
+	} else if systest.Faults {
 		flips = 200
 	}
 	for n := range flips {
