@@ -38,6 +38,13 @@ type Options struct {
 	API      bool   // an analysis that queries an HTTP API
 }
 
+// OldSDK reports whether the checkout predates plugin.Replay and plugin.CheckError, which the
+// templates then omit.
+func (o Options) OldSDK() bool {
+	_, err := os.Stat(filepath.Join(o.Checkout, "sdk", "plugin", "check_error.go"))
+	return o.Checkout != "" && err != nil
+}
+
 // goVersion is the go directive of this project's go.mod.
 const goVersion = "1.26.0"
 
