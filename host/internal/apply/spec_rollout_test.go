@@ -38,11 +38,16 @@ warmup: 1m, routes: [pay=POST /checkout, all=/], min_capacity: 50, standby: 0s`
 type recordingHost struct {
 	donav1.UnimplementedControlPlaneServer
 	donav1.UnimplementedVariantsServer
+	donav1.UnimplementedEvaluationsServer
 	started chan *donav1.StartRolloutRequest
 }
 
 func (recordingHost) WatchVariant(_ *donav1.WatchVariantRequest, stream donav1.Variants_WatchVariantServer) error {
 	return stream.Send(&donav1.VariantStatus{})
+}
+
+func (recordingHost) GetRolloutRecords(context.Context, *donav1.GetRolloutRecordsRequest) (*donav1.GetRolloutRecordsReply, error) {
+	return &donav1.GetRolloutRecordsReply{}, nil
 }
 
 func (h recordingHost) StartRollout(ctx context.Context, r *donav1.StartRolloutRequest) (*donav1.Empty, error) {
@@ -90,6 +95,7 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 	host, server := recordingHost{started: make(chan *donav1.StartRolloutRequest, 1)}, grpc.NewServer()
 	donav1.RegisterControlPlaneServer(server, host)
 	donav1.RegisterVariantsServer(server, host)
+	donav1.RegisterEvaluationsServer(server, host)
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 
