@@ -283,6 +283,7 @@ func TestRollingUpdates(t *testing.T) {
 		"an undone rollback":  promoted + "down v1; ROLLBACK; update v2; v2 is ROLLING_OUT; update v1; up v1; split v1=5000 v2=5000",
 		"polling":             canary + "ABORT; update v1 v2; wait 3; v2 is HELD ABORTED; audited variant.sync 2",
 		"a quarantine stays":  canary + "ROLLBACK; update v1; update v1 v2; wait 310; v2 is QUARANTINED ROLLED_BACK stop; LIFT_QUARANTINE v2; wait 3; v2 is ROLLING_OUT",
+		"a deferred verdict":  canary + "ROLLBACK; down v1; wait 3; v2 is ROLLING_OUT; update v1; up v1; down v2; wait 3; update v1 v2; wait 3; v2 is QUARANTINED ROLLED_BACK stop",
 		"a forced release":    canary + "ROLLBACK; update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
 		"released mid-canary": canary + "update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
 	})

@@ -64,7 +64,7 @@ func (h history) noteSynced(req *donav1.SyncVariantsRequest, digest []byte) {
 	for _, synced := range []*donav1.SyncedVariant{req.Stable, req.Canary} {
 		if synced != nil {
 			v := h.keep(synced.Name)
-			v.Rolling, v.Image = true, synced.Image
+			v.Rolling, v.Image, v.Gated = true, synced.Image, synced == req.Canary
 			at := h.index(v.Variant)
 			h.Variants = append(slices.Delete(h.Variants, at, at+1), v)
 		}
@@ -96,6 +96,7 @@ func (c *Controller) follow(tx store.Tx, actor, service, stable, canary string) 
 		_, _, err = c.operate(tx, actor, service, Supersede, "superseded by "+canary)
 	case sameStable && l.rollout.Deferred == 0:
 		_, _, err = c.operate(tx, actor, service, Abort, "the workload was reverted to "+stable)
+	case sameStable && l.record(spec.CanaryVariant).GetGated(): // the deferred verdict applies when stable is back
 	default:
 		err = c.moveTraffic(tx, actor, l, stable)
 	}

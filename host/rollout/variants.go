@@ -73,7 +73,7 @@ func (h history) keep(variant string) *statev1.VariantRecord {
 	old := h.Variants[i]
 	h.Variants[i] = &statev1.VariantRecord{
 		Variant: variant, Outcome: old.GetOutcome(), RolloutId: old.GetRolloutId(), Rolling: old.GetRolling(), Image: old.GetImage(),
-		Reconnected: old.GetReconnected(),
+		Reconnected: old.GetReconnected(), Gated: old.GetGated(),
 	}
 	return h.Variants[i]
 }

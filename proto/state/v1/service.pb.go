@@ -1145,6 +1145,7 @@ type VariantRecord struct {
 	FailingSuccessor   string                   `protobuf:"bytes,15,opt,name=failing_successor,json=failingSuccessor,proto3" json:"failing_successor,omitempty"` // a standby: the variant that was seen failing and has not recovered
 	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                      // WAITING: it may be older than a restore, so its place in the history means nothing
 	Reconnected        bool                     `protobuf:"varint,17,opt,name=reconnected,proto3" json:"reconnected,omitempty"`                                  // WAITING: its first endpoint had been registered before
+	Gated              bool                     `protobuf:"varint,18,opt,name=gated,proto3" json:"gated,omitempty"`                                              // its controller last reported it as a canary, so it has only the surge endpoints
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1294,6 +1295,13 @@ func (x *VariantRecord) GetUnordered() bool {
 func (x *VariantRecord) GetReconnected() bool {
 	if x != nil {
 		return x.Reconnected
+	}
+	return false
+}
+
+func (x *VariantRecord) GetGated() bool {
+	if x != nil {
+		return x.Gated
 	}
 	return false
 }
@@ -2069,7 +2077,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xb9\x05\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xcf\x05\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2090,7 +2098,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\rfailure_limit\x18\x0e \x01(\x01R\ffailureLimit\x12+\n" +
 	"\x11failing_successor\x18\x0f \x01(\tR\x10failingSuccessor\x12\x1c\n" +
 	"\tunordered\x18\x10 \x01(\bR\tunordered\x12 \n" +
-	"\vreconnected\x18\x11 \x01(\bR\vreconnected\"X\n" +
+	"\vreconnected\x18\x11 \x01(\bR\vreconnected\x12\x14\n" +
+	"\x05gated\x18\x12 \x01(\bR\x05gated\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
