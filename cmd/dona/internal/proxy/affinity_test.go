@@ -73,8 +73,12 @@ func TestReplicaAffinity(t *testing.T) {
 func TestSessionsDuringARollout(t *testing.T) {
 	long(t)
 	const handshake = "/socket.io/?EIO=4"
+	var probes atomic.Int32 // those of site.change reach the canary until the proxy has their flag
 	s := newSite(t, func(variant string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
+			if variant == "v2" && r.Header.Get("X-Probe") != "" {
+				probes.Add(1)
+			}
 			if sid := r.FormValue("sid"); sid != "" && sid != variant {
 				w.WriteHeader(http.StatusBadRequest)
 			}
@@ -85,6 +89,7 @@ func TestSessionsDuringARollout(t *testing.T) {
 	var v visitor
 	equal(t, "handshake", v.get(p, handshake), "200 v1")
 	s.change("rollout start web --stable v1 --canary v2 --steps 100 --step 1h --min-requests 1000")
+	equal(t, "a probe without a flag", p.get("/", "X-Probe: unknown"), "200 v2")
 	equal(t, "open session", v.get(p, handshake+"&sid=v1"), "200 v1")
 	equal(t, "next handshake", v.get(p, handshake), "200 v2")
 	equal(t, "session of another variant", v.get(p, handshake+"&sid=v1"), "400 v2")
@@ -96,6 +101,6 @@ func TestSessionsDuringARollout(t *testing.T) {
 			Stats []struct{ Variant, Requests, Errors string }
 		}
 		systest.Must(t, json.Unmarshal(s.dona("status", "web", "--json"), &status))
-		return strings.Contains(fmt.Sprint(status.Stats), "{v2 3 1}")
+		return strings.Contains(fmt.Sprint(status.Stats), fmt.Sprintf("{v2 %d 1}", 3+probes.Load()))
 	})
 }
