@@ -152,7 +152,8 @@ func (s *Service) change(ctx context.Context, actor, action, name string, force 
 	if force {
 		action = "forced " + action
 	}
-	task := &donav1.PluginTask{Id: rand.Text(), Name: name, Force: force}
+	// A rollback may be away from a version that wrongly passes everything, so its results only warn.
+	task := &donav1.PluginTask{Id: rand.Text(), Name: name, Force: force || action == "rollback"}
 	var pin *donav1.PluginPin // as it will be
 	if err := ctx.Err(); err != nil {
 		return nil, err

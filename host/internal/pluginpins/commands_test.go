@@ -32,6 +32,8 @@ func TestScriptsAreParsedButNotRun(t *testing.T) {
 		f.want(f.installCommand(fmt.Sprint("1.0.", i), c[0], false), c[1])
 	}
 	f.want(f.installCommand("2.0.0", unfinished, true), "applied=true", "STATE_OK")
+	f.want(f.installCommand("2.0.1", "#!/bin/sh\n", false), "applied=true")
+	f.want(summary(f.Rollback(t.Context(), "admin", "c", false)), "applied=true")
 }
 
 func TestRollbackToAKeptVersion(t *testing.T) {
