@@ -189,8 +189,9 @@ func (o *operation) addDryRun(ctx context.Context, req *pluginv1.EvaluateRequest
 		reply := plugintrial.Evaluate(ctx, o.Plugins, req)
 		if recent != nil && reply.Verdict == donav1.Verdict_VERDICT_PASS {
 			expand(recent)
-			if stopped := querylint.Stopped(q, plugintrial.Evaluate(ctx, o.Plugins, recent).Detail); stopped != "" {
-				reply.Verdict, reply.Detail = donav1.Verdict_VERDICT_MISSING, stopped
+			latest := plugintrial.Evaluate(ctx, o.Plugins, recent)
+			if stopped := querylint.Stopped(q, latest.Detail); stopped != "" || latest.BackendError {
+				reply.Verdict, reply.Detail = donav1.Verdict_VERDICT_MISSING, cmp.Or(stopped, latest.Detail)
 			}
 		}
 		result.Verdict, result.Value, result.HasValue, result.Detail = reply.Verdict, reply.Value, reply.HasValue, reply.Detail
