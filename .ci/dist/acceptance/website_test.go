@@ -19,7 +19,7 @@ const application = `import os, time
 from typing import Any
 
 time.sleep(2)
-assert "NOTIFY_SOCKET" not in os.environ
+assert "NOTIFY_SOCKET" in os.environ  # the unit must ignore what gunicorn reports
 
 def app(environ: dict[str, Any], start_response: Any) -> list[bytes]:
     start_response("200 OK", [("Content-Type", "text/plain")])

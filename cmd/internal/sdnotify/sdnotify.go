@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"slices"
-	"strings"
 	"time"
 )
 
@@ -25,16 +23,6 @@ func Ready() {
 			_, _ = fmt.Fprintln(os.Stderr, "cannot report readiness to systemd:", err)
 		}
 	}
-}
-
-// ChildEnviron returns the environment for a child process. It omits systemd's socket, so that
-// a server such as gunicorn cannot report readiness before it is registered. A unit with a
-// watchdog keeps the socket, because only the child sends the keep-alive messages.
-func ChildEnviron() []string {
-	if os.Getenv("WATCHDOG_USEC") != "" {
-		return os.Environ()
-	}
-	return slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, variable+"=") })
 }
 
 func send(path, message string) error {

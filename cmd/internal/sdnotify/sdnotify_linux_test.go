@@ -3,7 +3,6 @@ package sdnotify
 import (
 	"crypto/rand"
 	"net"
-	"slices"
 	"testing"
 	"time"
 )
@@ -21,15 +20,5 @@ func TestReady(t *testing.T) {
 	message := make([]byte, 100)
 	if n, _, err := systemd.ReadFrom(message); err != nil || string(message[:n]) != "READY=1" {
 		t.Errorf("got %q, %v", message, err)
-	}
-}
-
-func TestChildGetsTheSocketOnlyForAWatchdog(t *testing.T) {
-	t.Setenv(variable, "@socket")
-	for watchdog, want := range map[string]bool{"": false, "1000000": true} {
-		t.Setenv("WATCHDOG_USEC", watchdog)
-		if got := slices.Contains(ChildEnviron(), variable+"=@socket"); got != want {
-			t.Errorf("WATCHDOG_USEC=%s: the child has the socket: %t", watchdog, got)
-		}
 	}
 }

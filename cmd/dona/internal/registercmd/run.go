@@ -87,7 +87,7 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 				o.reportMissingCommand(cmd.Context(), a, err)
 				return err
 			}
-			o.Command.Env, o.CrashTimeout = append(sdnotify.ChildEnviron(), "PORT="+port), crashTimeout
+			o.Command.Env, o.CrashTimeout = append(os.Environ(), "PORT="+port), crashTimeout
 			o.Ready = sdnotify.Ready
 			return o.run(cmd.Context(), a)
 		},
