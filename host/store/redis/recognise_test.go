@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -135,6 +136,31 @@ func TestNewHostAfterALoss(t *testing.T) {
 			t.Errorf("%s: adopted at the new host: %+v, %+v", tt.name, i, j)
 		}
 		must(t, put(a, store.Hard, "k", "again"))
+	}
+}
+
+// Every host records what it has seen on a server that lost data, possibly during an adoption.
+func TestAdoptWhileAnotherHostRecordsTheLoss(t *testing.T) {
+	server := redistest.Start(t, redistest.Safe...)
+	proxy := redistest.StartProxy(t, server.Addr)
+	o := options(t, "redis://"+proxy.Addr, newCluster())
+	o.Probe, o.CallTimeout = 20*time.Millisecond, time.Minute
+	a := open(t, o)
+	must(t, put(a, store.Hard, "k", "v"))
+	server.Do("FLUSHALL")
+	redistest.Await(t, "the loss to be detected", func() bool { return isForeign(a) })
+
+	key := "{dona:" + o.Target.Cluster + "}:meta"
+	var interfered atomic.Bool
+	proxy.Decide(func(request []byte) (none redistest.Cut) {
+		if bytes.Contains(request, []byte("the reason")) && !interfered.Swap(true) {
+			server.Do("HSET", key, "missed", fmt.Sprint(server.Do("HGET", key, "missed"), " "))
+		}
+		return none
+	})
+	must(t, a.Adopt(t.Context(), "operator", "the reason"))
+	if !interfered.Load() {
+		t.Error("the record did not change during the adoption")
 	}
 }
 

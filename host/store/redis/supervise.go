@@ -131,6 +131,9 @@ func (b *backend) reach(ctx context.Context) (place, *redis.Client, error) {
 	return p, redis.NewClient(o), nil
 }
 
+// installAttempts limits the retries when hosts change the generation record concurrently.
+const installAttempts = 5
+
 // connect finds the server, judges what it holds and makes the link.
 func (b *backend) connect(ctx context.Context) error {
 	p, c, err := b.reach(ctx)
@@ -139,7 +142,7 @@ func (b *backend) connect(ctx context.Context) error {
 	}
 	defer c.Close()
 	// Another host may be doing the same; what it has done is judged anew.
-	for range 5 {
+	for range installAttempts {
 		s, err := b.inspect(ctx, c)
 		if err != nil {
 			return err
@@ -324,11 +327,18 @@ func (b *backend) adopt(ctx context.Context, actor, reason string) error {
 	} else if !errors.Is(err, store.ErrForeign) {
 		return fmt.Errorf("store: adopt: cannot inspect the server: %w", err)
 	}
-	if err := b.adoptFound(ctx, actor, reason); err != nil {
-		return err
+	// Other hosts write to the generation record when they detect the same loss.
+	for range installAttempts {
+		if err := b.adoptFound(ctx, actor, reason); err == nil {
+			return b.look(ctx)
+		} else if !errors.Is(err, errAdoptConflict) {
+			return err
+		}
 	}
-	return b.look(ctx)
+	return errAdoptConflict
 }
+
+var errAdoptConflict = fmt.Errorf("%w: adopt: the generation record changed concurrently; check the store's state again", store.ErrUnavailable)
 
 func (b *backend) adoptFound(ctx context.Context, actor, reason string) error {
 	b.looking.Lock()
@@ -368,7 +378,7 @@ func (b *backend) adoptFound(ctx context.Context, actor, reason string) error {
 		return explain(err)
 	}
 	if !done {
-		return fmt.Errorf("%w: adopt: the generation record changed concurrently; check the store's state again", store.ErrUnavailable)
+		return errAdoptConflict
 	}
 	b.log.Warn("adopted the server's current data", "generation", generation, "revision", revision, "was", text, "reason", reason)
 	return nil
