@@ -26,6 +26,7 @@ type releases struct {
 	endpointIDs map[string][]string // by variant
 	registered  int
 	deploying   bool // accessed only in transactions
+	synced      *donav1.VariantStatus
 	stopHosts   func()
 	alarms      func() []string
 }
@@ -120,8 +121,13 @@ func (r *releases) run(command string) {
 		if canary != "" {
 			req.Canary = &donav1.SyncedVariant{Name: canary}
 		}
-		_, err := r.c.SyncVariants(r.ctx, "kube", req, func(tx store.Tx) error { return r.plane.DefaultToAutomatic(tx, svc, "kube") })
+		var err error
+		r.synced, err = r.c.SyncVariants(r.ctx, "kube", req, func(tx store.Tx) error { return r.plane.DefaultToAutomatic(tx, svc, "kube") })
 		r.must(err)
+	case "reply": // part of the response to the last update
+		if !strings.Contains(r.synced.String(), arg) {
+			r.t.Fatalf("%s: got %v", command, r.synced)
+		}
 	case "split": // of the snapshot, in basis points
 		var split []string
 		r.view(func(tx store.ReadTx) error {
@@ -268,24 +274,26 @@ func TestRollingUpdates(t *testing.T) {
 		promoted = canary + "PROMOTE_ALL; update v2; "
 	)
 	runScripts(t, map[string]string{
-		"a new service":       "update v1; up v1; update v1 v2; up v2; v2 is HELD: waiting; split v1=10000; audited service.apply 1",
-		"only endpoints":      "up v1; update v2; split v2=0 v1=10000; up v2; split v2=5000 v1=5000",
-		"not automatic":       "auto off; up v1; update v1 v2; up v2; wait 3; v2 is HELD; update v2; split v2=5000 v1=5000; audited service.apply 0",
-		"the weight's limit":  canary + "PROMOTE_STEP; v2 is ROLLING_OUT; split v2=2000 v1=8000; up v1; split v2=1666 v1=8334",
-		"a promotion":         promoted + "split v2=2000 v1=8000; up v2 v2 v2; wait 90; v1 is STANDBY PROMOTED: rolling update; split v2=5000 v1=5000; down v1; split v2=10000 v1=0; wait 3; v1 is RETIRED PROMOTED stop",
-		"it never starts":     first + "update v1 v2; wait 590; v2 is ROLLING_OUT; wait 20; v2 is QUARANTINED ROLLED_BACK stop",
-		"a revert":            canary + "update v1; split v2=0 v1=10000; audited rollout.abort 1; update v1 v2; wait 3; v2 is ROLLING_OUT",
-		"an immediate revert": first + "update v1 v2; update v1; up v2; wait 5; audited rollout.start 0",
-		"a third version":     canary + "update v1 v3; split v2=0 v1=10000; wait 3; v3 is ROLLING_OUT; audited rollout.supersede 1",
-		"an unseen promotion": canary + "PROMOTE_ALL; update v1 v3; up v3; wait 3; v1 is SERVING PROMOTED; v3 is ROLLING_OUT",
-		"a missed restart":    first + "up v2; down v1; update v2 v3; wait 3; v2 is SERVING PROMOTED; v3 is ROLLING_OUT",
-		"an undo":             promoted + "down v1; wait 90; update v1; split v1=0 v2=10000; up v1; split v1=5000 v2=5000",
-		"an undone rollback":  promoted + "down v1; ROLLBACK; update v2; v2 is ROLLING_OUT; update v1; up v1; split v1=5000 v2=5000",
-		"polling":             canary + "ABORT; update v1 v2; wait 3; v2 is HELD ABORTED; audited variant.sync 2",
-		"a quarantine stays":  canary + "ROLLBACK; update v1; update v1 v2; wait 310; v2 is QUARANTINED ROLLED_BACK stop; LIFT_QUARANTINE v2; wait 3; v2 is ROLLING_OUT",
-		"a deferred verdict":  canary + "ROLLBACK; down v1; wait 3; v2 is ROLLING_OUT; update v1; up v1; down v2; wait 3; update v1 v2; wait 3; v2 is QUARANTINED ROLLED_BACK stop",
-		"a forced release":    canary + "ROLLBACK; update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
-		"released mid-canary": canary + "update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
+		"a new service":          "update v1; up v1; update v1 v2; up v2; v2 is HELD: waiting; split v1=10000; audited service.apply 1",
+		"only endpoints":         "up v1; update v2; split v2=0 v1=10000; up v2; split v2=5000 v1=5000",
+		"not automatic":          "auto off; up v1; update v1 v2; up v2; wait 3; v2 is HELD; update v2; split v2=5000 v1=5000; audited service.apply 0",
+		"the weight's limit":     canary + "PROMOTE_STEP; v2 is ROLLING_OUT; split v2=2000 v1=8000; up v1; split v2=1666 v1=8334",
+		"a promotion":            promoted + "split v2=2000 v1=8000; up v2 v2 v2; wait 90; v1 is STANDBY PROMOTED: rolling update; split v2=5000 v1=5000; down v1; split v2=10000 v1=0; wait 3; v1 is RETIRED PROMOTED stop",
+		"it never starts":        first + "update v1 v2; wait 590; v2 is ROLLING_OUT; wait 20; v2 is QUARANTINED ROLLED_BACK stop",
+		"a revert":               canary + "update v1; split v2=0 v1=10000; audited rollout.abort 1; update v1 v2; wait 3; v2 is ROLLING_OUT",
+		"an immediate revert":    first + "update v1 v2; update v1; up v2; wait 5; audited rollout.start 0",
+		"a third version":        canary + "update v1 v3; split v2=0 v1=10000; wait 3; v3 is ROLLING_OUT; audited rollout.supersede 1",
+		"an unseen promotion":    canary + "PROMOTE_ALL; update v1 v3; up v3; wait 3; v1 is SERVING PROMOTED; v3 is ROLLING_OUT",
+		"a missed restart":       first + "up v2; down v1; update v2 v3; wait 3; v2 is SERVING PROMOTED; v3 is ROLLING_OUT",
+		"an undo":                promoted + "down v1; wait 90; update v1; split v1=0 v2=10000; up v1; split v1=5000 v2=5000",
+		"an undone rollback":     promoted + "down v1; ROLLBACK; update v2; v2 is ROLLING_OUT; update v1; up v1; split v1=5000 v2=5000",
+		"polling":                canary + "ABORT; update v1 v2; wait 3; v2 is HELD ABORTED; audited variant.sync 2",
+		"a quarantine stays":     canary + "ROLLBACK; update v1; update v1 v2; wait 310; v2 is QUARANTINED ROLLED_BACK stop; LIFT_QUARANTINE v2; wait 3; v2 is ROLLING_OUT",
+		"a deferred verdict":     canary + "ROLLBACK; down v1; wait 3; v2 is ROLLING_OUT; update v1; up v1; down v2; wait 3; update v1 v2; wait 3; v2 is QUARANTINED ROLLED_BACK stop",
+		"no stable pods":         canary + "ROLLBACK; down v1; down v2; wait 3; update v1 v2; reply OUTCOME_ROLLED_BACK",
+		"stable pods stop first": canary + "ROLLBACK; down v1; wait 3; update v1 v2; reply OUTCOME_ROLLED_BACK",
+		"a forced release":       canary + "ROLLBACK; update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
+		"released mid-canary":    canary + "update v2; v2 is SERVING PROMOTED; split v2=2000 v1=8000",
 	})
 }
 

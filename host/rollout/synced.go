@@ -24,6 +24,11 @@ func (c *Controller) SyncVariants(ctx context.Context, actor string, req *donav1
 		if err == nil && (bytes.Equal(l.Synced[req.Source], digest[:]) || req.Skipped && !l.template.GetAuto()) {
 			status, err = c.VariantStatus(tx, req.Service, cmp.Or(req.Canary, req.Stable).Name)
 		}
+		// A deferred rollback is still a verdict. Otherwise the controller would treat a rejected
+		// version as a canary again whenever the stable pods are missing.
+		if req.Canary != nil && status.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT {
+			status.Outcome = outcomeOfPhase[phaseOf(l.rollout.Deferred)]
+		}
 		return err
 	}
 	if err := c.o.Store.View(ctx, read); err != nil || status != nil {
