@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/delivery"
+	"github.com/dodona-project/dodona/host/internal/apply"
 	"github.com/dodona-project/dodona/host/internal/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/callers"
 	"github.com/dodona-project/dodona/host/internal/evaluation"
@@ -104,7 +105,8 @@ func (h *Host) wire() error {
 		Ended: func(tx store.Tx, service string, end rollout.End) error {
 			return deployments.RolloutEnded(tx, service, end)
 		},
-		CheckIdle: func(tx store.ReadTx, service string) error { return deployments.CheckIdle(tx, service) },
+		ReadSettings: apply.OverrideTemplate,
+		CheckIdle:    func(tx store.ReadTx, service string) error { return deployments.CheckIdle(tx, service) },
 	})
 	h.metrics.MustRegister(rollouts.ServiceMetrics(c.MetricsMaxServices))
 	deployments = delivery.New(delivery.Options{

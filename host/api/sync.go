@@ -5,13 +5,14 @@ import (
 	"context"
 	"fmt"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/authz"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // syncServer serves dona.v1.EndpointSync.
@@ -51,8 +52,14 @@ func (s *syncServer) SyncVariants(ctx context.Context, req *donav1.SyncVariantsR
 	); err != nil {
 		return nil, err
 	}
-	if req.Canary.GetName() == req.Stable.Name {
+	const maxControlBytes, fullShare = 32 << 10, 10_000
+	switch {
+	case req.Canary.GetName() == req.Stable.Name:
 		return nil, refusal.Field("canary.name", "must differ from stable.name")
+	case proto.Size(req.Control) > maxControlBytes:
+		return nil, refusal.Field("control", "must be at most %d bytes", maxControlBytes)
+	case req.ShareLimit > fullShare:
+		return nil, refusal.Field("share_limit", "must be at most %d, got %d", fullShare, req.ShareLimit)
 	}
 	return s.c.Rollouts.SyncVariants(ctx, actor(ctx), req, func(tx store.Tx) error { return s.c.Plane.DefaultToAutomatic(tx, req.Service, actor(ctx)) })
 }

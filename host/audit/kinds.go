@@ -27,7 +27,7 @@ var kinds = func() map[string][]string {
 		"flag.exposure":       "flag variant reason config_version count others others_count from_ms to_ms",
 		"flag.history.delete": "flag reason",
 		"rollout.start": "id canary stable steps step_seconds max_error_percent min_requests queries supersede retry max_latency_ms max_latency_ratio compare_stable failure_statuses success_statuses " +
-			"latency_percentile max_crashes hang_seconds progress_deadline_seconds abort_on_deadline reshuffle warmup_seconds routes no_traffic min_capacity_percent auto standby_seconds",
+			"latency_percentile max_crashes hang_seconds progress_deadline_seconds abort_on_deadline reshuffle warmup_seconds routes no_traffic min_capacity_percent auto standby_seconds evidence_wait_seconds",
 		"weights.set":        "weights reason",
 		"rollout.step":       rolloutKeys,
 		"rollout.redraw":     rolloutKeys,
@@ -40,7 +40,7 @@ var kinds = func() map[string][]string {
 		"rollout.supersede":  rolloutKeys,
 		"variant.retire":     "variant reason",
 		"variant.trial":      "variant percent reason",
-		"variant.sync":       "stable canary image",
+		"variant.sync":       "stable canary image settings rejected",
 		"difference.accept":  "id variant differences reason",
 		"quarantine.lift":    "variant reason",
 		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms",

@@ -70,6 +70,10 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "canary requests required in each step; --gate compare counts the default over all steps",
 		Description: "Canary requests required in each step. Default: %s, which the compare gate counts over all steps.",
 	}, {
+		Field: "evidence_wait_seconds", Key: "evidence_wait", Flag: "evidence-wait", Value: &r.EvidenceWaitSeconds, Unit: time.Second, Max: MaxStepSeconds, Default: "10m",
+		Usage:       "how much longer than its duration a step of --gate compare waits for more evidence",
+		Description: "How much longer than its duration a step of the compare gate waits for more evidence. Default: %s.",
+	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
 		Usage:       "the service gets no requests: decide on queries or approvals, or with --gate compare on health alone",
 		Description: "The service gets no requests: decide on queries or approvals, or with the compare gate on health alone.",

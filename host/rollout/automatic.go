@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/lifecycle"
+	"github.com/dodona-project/dodona/host/internal/rolling"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -145,7 +146,14 @@ func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.Varian
 			return nil, err
 		}
 	}
-	req := proto.CloneOf(l.template)
+	update := rolling.Update(l.VariantHistory, v.Variant)
+	req, err := c.withSettings(l.template, update.GetControl().GetSettings())
+	if err != nil {
+		return block("the workload's rollout settings were rejected: %v", err)
+	}
+	if err := mergeCappedSteps(tx, req, update.GetShareLimit()); err != nil {
+		return nil, err
+	}
 	req.Service, req.CanaryVariant, req.Supersede = l.service, v.Variant, l.rollingOut()
 	if v.Rolling { // it cannot grow, so snapshots limit its weight instead
 		req.MinCapacityPercent = new(uint32(0))

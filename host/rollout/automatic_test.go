@@ -12,10 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/encoding/prototext"
+
+	"github.com/dodona-project/dodona/host/internal/apply"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -42,7 +46,7 @@ func (r *releases) startHosts() {
 	ctx, cancel := context.WithCancel(r.ctx)
 	var hosts sync.WaitGroup
 	for _, id := range []string{"h1", "h2"} {
-		c := rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: id, LastRestore: r.node().LastRestore,
+		c := rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: id, ReadSettings: apply.OverrideTemplate, LastRestore: r.node().LastRestore,
 			CheckIdle: func(store.ReadTx, string) error {
 				if r.deploying {
 					return refusal.New(refusal.Precondition, "a deployment is in progress")
@@ -115,15 +119,24 @@ func (r *releases) run(command string) {
 	case "sync":
 		_, err := r.plane.Sync(r.ctx, &donav1.SyncEndpointsRequest{Source: "kube", Service: svc, Put: []*donav1.SyncedEndpoint{{Id: arg, Address: arg + ":80", Variant: arg}}})
 		r.must(err)
-	case "update": // STABLE [CANARY]
-		stable, canary, _ := strings.Cut(arg, " ")
-		req := &donav1.SyncVariantsRequest{Source: "kube", Service: svc, Stable: &donav1.SyncedVariant{Name: stable}}
+	case "update": // STABLE [CANARY] [with OTHER FIELDS]
+		variants, fields, _ := strings.Cut(arg, " with ")
+		stable, canary, _ := strings.Cut(variants, " ")
+		req := new(donav1.SyncVariantsRequest)
+		r.must(prototext.Unmarshal([]byte(fields), req))
+		req.Source, req.Service, req.Stable = "kube", svc, &donav1.SyncedVariant{Name: stable}
 		if canary != "" {
 			req.Canary = &donav1.SyncedVariant{Name: canary}
 		}
 		var err error
 		r.synced, err = r.c.SyncVariants(r.ctx, "kube", req, func(tx store.Tx) error { return r.plane.DefaultToAutomatic(tx, svc, "kube") })
 		r.must(err)
+	case "template": // settings that an admin changes
+		r.update(func(tx store.Tx) error {
+			template, err := r.plane.RolloutTemplate(tx, svc)
+			r.must(cmp.Or(err, apply.OverrideTemplate(template, arg)))
+			return r.plane.PutRolloutTemplate(tx, svc, template)
+		})
 	case "reply": // part of the response to the last update
 		if !strings.Contains(r.synced.String(), arg) {
 			r.t.Fatalf("%s: got %v", command, r.synced)
@@ -303,7 +316,8 @@ func runScripts(t *testing.T, scripts map[string]string) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &releases{world: &world{t: t, ctx: t.Context(), store: newMemStore(time.Now), wall: time.Now}, endpointIDs: map[string][]string{}}
 				r.wire()
-				r.c = rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", LastRestore: r.node().LastRestore})
+				r.analyzer.check[comparison.Provider] = nil
+				r.c = rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", ReadSettings: apply.OverrideTemplate, LastRestore: r.node().LastRestore})
 				r.startHosts()
 				defer func() { r.stopHosts() }()
 				time.Sleep(time.Second / 2) // commands run between ticks

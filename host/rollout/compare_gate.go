@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -13,10 +14,9 @@ import (
 // the last one in which stable has enough traffic to compare with.
 const (
 	// With the default steps, the evidence step waits for this many of the canary's requests
-	// and clients, but no longer than maxEvidenceWait.
-	wantedRequests  = 700
-	wantedClients   = 100
-	maxEvidenceWait = 10 * time.Minute
+	// and clients, but no longer than evidence_wait.
+	wantedRequests = 700
+	wantedClients  = 100
 	// A concern multiplies those amounts.
 	concernFactor = 3
 	// maxEarlyWait is how long a concern extends another step. After that, a larger share is
@@ -43,6 +43,9 @@ func (p Plan) evidenceStep() int {
 
 // defaultPace reports whether the plan has the default shares and durations.
 func (p Plan) defaultPace() bool {
+	if p.spec.GetShareLimit() > 0 { // only the default steps are merged
+		return true
+	}
 	if len(p.Steps) != len(defaults.Schedule) {
 		return false
 	}
@@ -155,6 +158,9 @@ func (s State) investigates(a comparison.Assessment) bool {
 		limit *= concernFactor
 	}
 	if a.Concern == comparison.Possible {
+		if s.Plan.spec.GetEvidenceWaitSeconds() > 0 { // many good releases raise so weak a concern
+			limit = min(limit, s.Plan.evidenceWait()+maxEarlyWait)
+		}
 		return s.Dwell < limit && s.Plan.defaultPace() && evidenceGathered(a) < concernFactor
 	}
 	return s.Dwell < limit && a.Concern != comparison.NoConcern
@@ -162,7 +168,8 @@ func (s State) investigates(a comparison.Assessment) bool {
 
 // evidenceWait is how long the evidence step lasts before missing evidence holds it.
 func (p Plan) evidenceWait() time.Duration {
-	return p.duration(p.evidenceStep()) + min(maxEvidenceWait, p.deadline())
+	extra := cmp.Or(seconds(p.spec.GetEvidenceWaitSeconds()), min(seconds(defaults.EvidenceWaitSeconds), p.deadline()))
+	return p.duration(p.evidenceStep()) + extra
 }
 
 // wantsMoreEvidence reports whether the evidence step waits for more than the minimum.

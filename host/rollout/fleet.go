@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/rolling"
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
-	"github.com/dodona-project/dodona/host/store"
 )
 
 // fleetReader is the optional part of a Service. The host's service plane
@@ -41,6 +41,8 @@ type fleet struct {
 	starting        int    // canary endpoints whose health check has not passed yet
 	startupCause    string // why the check of one of them fails
 	neverHealthy    bool   // one has been starting for the whole progress deadline
+
+	update *donav1.SyncVariantsRequest // nil unless a controller runs the canary
 }
 
 func (f fleet) crashNote() string {
@@ -65,6 +67,13 @@ func (c *Controller) loadFleet(tx store.ReadTx, service string, r *statev1.Rollo
 	f.stableDown = f.stableEndpoints == 0
 	if err != nil || c.fleet == nil {
 		return f, err
+	}
+	if c.variants != nil {
+		history, err := c.variants.VariantHistory(tx, service)
+		if err != nil {
+			return f, err
+		}
+		f.update = rolling.Update(history, p.Canary)
 	}
 	_, stableInUse, stableErr := c.unlisted(tx, service, p.Stable)
 	_, canaryInUse, err := c.unlisted(tx, service, p.Canary)

@@ -30,7 +30,7 @@ var defaults = func() *donav1.StartRolloutRequest {
 type Plan struct {
 	Canary  string
 	Stable  string
-	Steps   []uint32 // whole percents, rounded down; the last is 100
+	Steps   []uint32 // whole percents, rounded down; the last is 100, or the share limit of a rolling update
 	Dwell   time.Duration
 	Gate    Gate
 	Queries []Query
@@ -42,6 +42,9 @@ func seconds(n uint32) time.Duration { return time.Duration(n) * time.Second }
 
 func (p Plan) step(i int) *donav1.RolloutStep {
 	if schedule := p.spec.GetSchedule(); len(schedule) > 0 {
+		if limit := p.spec.GetShareLimit(); limit > 0 && schedule[i].BasisPoints > limit {
+			return &donav1.RolloutStep{BasisPoints: limit}
+		}
 		return schedule[i]
 	}
 	return &donav1.RolloutStep{BasisPoints: p.Steps[i] * perPercent}
@@ -105,8 +108,11 @@ func planOf(spec *donav1.StartRolloutRequest) Plan {
 	if !p.minimumPerStep() {
 		p.Gate.MinRequests = defaults.MinRequests
 	}
-	for _, step := range spec.GetSchedule() {
-		p.Steps = append(p.Steps, step.GetBasisPoints()/perPercent)
+	for i := range spec.GetSchedule() {
+		share := p.step(i).GetBasisPoints()
+		if p.Steps = append(p.Steps, share/perPercent); share > 0 && share == spec.GetShareLimit() {
+			break
+		}
 	}
 	if p.Steps == nil {
 		p.Steps = spec.GetSteps()

@@ -77,6 +77,9 @@ func (c *Controller) Prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if req.GetAuto() {
 		return nil, refusal.Field("auto", "is a setting of a service's rollout template: set it with dona apply")
 	}
+	if req.GetShareLimit() != 0 {
+		return nil, refusal.Field("share_limit", "is set only by the host, for a rolling update")
+	}
 	return c.prepare(ctx, req)
 }
 

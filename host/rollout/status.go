@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/rolling"
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
-	"github.com/dodona-project/dodona/host/store"
 )
 
 // Status shows a service's newest rollout, live or ended; nil when it never had
@@ -50,7 +50,11 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		CanaryAbandoned: total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.waiting(0), CanaryStreams: open.streams(),
 		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(), Automatic: r.GetSpec().GetAuto(),
 	}
-	for i, step := range r.GetSpec().GetSchedule() {
+	if update := e.fleet.update; update != nil {
+		st.TrafficBasisPoints = rolling.Pods{Canary: e.Endpoints, Stable: e.fleet.stableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.share())
+	}
+	for i := range min(len(r.GetSpec().GetSchedule()), len(s.Plan.Steps)) {
+		step := s.Plan.step(i)
 		st.Schedule = append(st.Schedule, &donav1.RolloutStep{
 			BasisPoints: step.GetBasisPoints(), Seconds: uint32(s.Plan.durationWithDelay(i).Seconds()), Approval: step.GetApproval(),
 		})

@@ -142,6 +142,9 @@ func Step(s State, e Evidence, now time.Time) Decision {
 
 	n := &d.Next
 	served := min(maxTick, max(0, now.Sub(s.LastTick)))
+	if e.fleet.update.GetScaledToZero() {
+		served = 0
+	}
 	n.LastTick = now
 	n.capacity.tick(e.Endpoints, served)
 	switch {
@@ -278,6 +281,11 @@ func (d *Decision) breached(e Evidence) bool {
 	if n.GoneSince.Sub(e.fleet.drained) <= maxTick+goneBeats*e.Heartbeat {
 		beats = restartBeats
 	}
+	maxGone, period := time.Duration(beats)*e.Heartbeat, fmt.Sprintf("%d heartbeats", beats)
+	if e.fleet.update != nil && (beats == restartBeats || n.crashes == 0) { // a replacement pod may need a new node
+		maxGone = max(maxGone, n.Plan.deadline())
+		period = maxGone.String()
+	}
 	switch i := firstBreach(d.Checks); {
 	case i >= 0:
 		c := d.Checks[i]
@@ -289,8 +297,8 @@ func (d *Decision) breached(e Evidence) bool {
 		d.withdraw(RolledBack, e, "breach", reason)
 	case n.crashes > n.Plan.maxCrashes():
 		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes())+e.fleet.crashNote())
-	case !n.GoneSince.IsZero() && n.Gone >= time.Duration(beats)*e.Heartbeat:
-		d.withdraw(RolledBack, e, "canary gone", fmt.Sprintf("no eligible endpoint of %s for %d heartbeats", n.Plan.Canary, beats)+e.fleet.crashNote())
+	case !n.GoneSince.IsZero() && n.Gone >= maxGone:
+		d.withdraw(RolledBack, e, "canary gone", fmt.Sprintf("no eligible endpoint of %s for %s", n.Plan.Canary, period)+e.fleet.crashNote())
 	default:
 		return false
 	}

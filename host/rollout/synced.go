@@ -6,51 +6,41 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/cluster"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // SyncVariants follows a controller's rolling update, and returns the status of its canary or
-// else of its stable variant. Only a changed request has an effect, so that polling does not
-// undo what an operator does. prepare runs first, in the same transaction.
+// else of its stable variant. The host acts once on each revision, so that polling does not undo
+// what an operator does. prepare runs first, in the same transaction.
 func (c *Controller) SyncVariants(ctx context.Context, actor string, req *donav1.SyncVariantsRequest, prepare func(store.Tx) error) (status *donav1.VariantStatus, err error) {
-	digest := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", req.Revision, req.Stable.GetName(), req.Canary.GetName()))
-	read := func(tx store.ReadTx) error {
-		status = nil
-		l, err := c.loadLineup(tx, req.Service)
-		if err == nil && (bytes.Equal(l.Synced[req.Source], digest[:]) || req.Skipped && !l.template.GetAuto()) {
-			status, err = c.VariantStatus(tx, req.Service, cmp.Or(req.Canary, req.Stable).Name)
-		}
-		// A deferred rollback is still a verdict. Otherwise the controller would treat a rejected
-		// version as a canary again whenever the stable pods are missing.
-		if req.Canary != nil && status.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT {
-			status.Outcome = outcomeOfPhase[phaseOf(l.rollout.Deferred)]
-		}
+	var current bool
+	read := func(tx store.ReadTx) (err error) {
+		status, current, err = c.syncedStatus(tx, req)
 		return err
 	}
-	if err := c.o.Store.View(ctx, read); err != nil || status != nil {
+	if err := c.o.Store.View(ctx, read); err != nil || current {
 		return status, err
 	}
 	defer c.again()
 	err = c.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
-		if err := read(tx); err != nil || status != nil {
+		if err := read(tx); err != nil || current {
 			return err
 		}
 		if err := prepare(tx); err != nil {
 			return err
 		}
-		if err := c.editVariants(tx, req.Service, func(h history) { h.noteSynced(req, digest[:]) }); err != nil {
+		if err := c.recordUpdate(tx, actor, req); err != nil {
 			return err
 		}
-		if err := c.o.Audit.Append(tx, req.Service, audit.Entry{Kind: "variant.sync", Actor: actor, Detail: map[string]string{
-			"stable": req.Stable.Name, "canary": req.Canary.GetName(), "image": cmp.Or(req.Canary, req.Stable).Image,
-		}}); err != nil {
-			return err
-		}
-		if err := c.follow(tx, actor, req.Service, req.Stable.Name, req.Canary.GetName()); err != nil {
+		if err := c.applyControl(tx, actor, req); err != nil {
 			return err
 		}
 		return read(tx)
@@ -58,9 +48,88 @@ func (c *Controller) SyncVariants(ctx context.Context, actor string, req *donav1
 	return status, err
 }
 
+func revisionDigest(req *donav1.SyncVariantsRequest) []byte {
+	digest := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", req.Revision, req.Stable.GetName(), req.Canary.GetName()))
+	return digest[:]
+}
+
+// syncedStatus also reports whether the host has already done all that req asks for.
+func (c *Controller) syncedStatus(tx store.ReadTx, req *donav1.SyncVariantsRequest) (status *donav1.VariantStatus, current bool, err error) {
+	l, err := c.loadLineup(tx, req.Service)
+	if err != nil {
+		return nil, false, err
+	}
+	control, controlErr := c.reviewControl(tx, l, req)
+	status, err = c.VariantStatus(tx, req.Service, cmp.Or(req.Canary, req.Stable).Name)
+	if err := cmp.Or(controlErr, err); err != nil {
+		return nil, false, err
+	}
+	status.Rejected = control.rejected
+	// A deferred rollback is still a verdict. Otherwise the controller would treat a rejected
+	// version as a canary again whenever the stable pods are missing.
+	if req.Canary != nil && status.State == donav1.VariantStatus_STATE_ROLLING_OUT {
+		status.Outcome = outcomeOfPhase[phaseOf(l.rollout.Deferred)]
+	}
+	recorded := bytes.Equal(l.Synced[req.Source], revisionDigest(req)) && (req.Canary == nil || proto.Equal(l.Updates[req.Source], req))
+	return status, recorded && !control.pending() || req.Skipped && !l.template.GetAuto(), nil
+}
+
+// recordUpdate saves a request, and acts on a new revision or new settings.
+func (c *Controller) recordUpdate(tx store.Tx, actor string, req *donav1.SyncVariantsRequest) error {
+	l, err := c.loadLineup(tx, req.Service)
+	if err != nil {
+		return err
+	}
+	revised, previous := !bytes.Equal(l.Synced[req.Source], revisionDigest(req)), l.Updates[req.Source].GetControl()
+	err = c.editVariants(tx, req.Service, func(h history) {
+		if h.noteUpdate(req); revised {
+			h.noteSynced(req)
+		}
+	})
+	if err != nil || !revised && proto.Equal(previous, req.Control) {
+		return err
+	}
+	control, err := c.reviewControl(tx, l, req)
+	if err != nil {
+		return err
+	}
+	if err := c.o.Audit.Append(tx, req.Service, audit.Entry{Kind: "variant.sync", Actor: actor, Detail: map[string]string{
+		"stable": req.Stable.Name, "canary": req.Canary.GetName(), "image": cmp.Or(req.Canary, req.Stable).Image,
+		"settings": line(req.Control.GetSettings()), "rejected": audit.Value(slices.Sorted(maps.Keys(control.rejected))),
+	}}); err != nil {
+		return err
+	}
+	if revised {
+		return c.follow(tx, actor, req.Service, req.Stable.Name, req.Canary.GetName())
+	}
+	return c.restartWithSettings(tx, actor, l, req, previous.GetSettings())
+}
+
+func (h history) noteUpdate(req *donav1.SyncVariantsRequest) {
+	if h.Updates == nil {
+		h.Updates = map[string]*donav1.SyncVariantsRequest{}
+	}
+	if h.Updates[req.Source] = req; req.Canary == nil {
+		delete(h.Updates, req.Source)
+	}
+}
+
+// mergeCappedSteps ends the default steps at the canary's share of the pods, because the later ones
+// would only repeat it. Chosen steps stay, as do those on which an approval or a check depends.
+func mergeCappedSteps(tx store.ReadTx, req *donav1.StartRolloutRequest, limit uint32) error {
+	if limit == 0 || !planOf(req).defaultPace() || decidesWithoutTraffic(req) {
+		return nil
+	}
+	old, err := cluster.RunsRelease(tx, "0.0", "0.1", "0.2", "0.3") // such a host would run all steps
+	if !old {
+		req.ShareLimit = limit
+	}
+	return err
+}
+
 // noteSynced makes the request's variants the newest, and cancels the rollouts that earlier
 // requests queued.
-func (h history) noteSynced(req *donav1.SyncVariantsRequest, digest []byte) {
+func (h history) noteSynced(req *donav1.SyncVariantsRequest) {
 	for _, v := range h.Variants {
 		if v.Rolling && v.Stage == waiting {
 			h.keep(v.Variant)
@@ -77,7 +146,7 @@ func (h history) noteSynced(req *donav1.SyncVariantsRequest, digest []byte) {
 	if h.Synced == nil {
 		h.Synced = map[string][]byte{}
 	}
-	h.Synced[req.Source] = digest
+	h.Synced[req.Source] = revisionDigest(req)
 }
 
 // follow gives the traffic to stable, and queues canary unless it is empty.
@@ -103,7 +172,7 @@ func (c *Controller) follow(tx store.Tx, actor, service, stable, canary string) 
 		_, _, err = c.operate(tx, actor, service, Abort, "the workload was reverted to "+stable)
 	case sameStable && l.record(spec.CanaryVariant).GetGated(): // the deferred verdict applies when stable is back
 	default:
-		err = c.moveTraffic(tx, actor, l, stable)
+		err = c.moveTraffic(tx, actor, l, stable, "")
 	}
 	if err != nil || canary == "" || l.quarantined(canary) != nil || !l.template.GetAuto() {
 		return err
@@ -112,8 +181,8 @@ func (c *Controller) follow(tx store.Tx, actor, service, stable, canary string) 
 }
 
 // moveTraffic makes a variant the only one with weight. The variant that it replaces keeps
-// serving in proportion to its endpoints.
-func (c *Controller) moveTraffic(tx store.Tx, actor string, l *lineup, to string) error {
+// serving in proportion to its endpoints. note is appended to the recorded reason.
+func (c *Controller) moveTraffic(tx store.Tx, actor string, l *lineup, to, note string) error {
 	from := l.serving
 	switch spec := l.rollout.GetSpec(); {
 	case l.rollingOut():
@@ -125,7 +194,7 @@ func (c *Controller) moveTraffic(tx store.Tx, actor string, l *lineup, to string
 	}
 	if i := slices.IndexFunc(from, func(variant string) bool { return variant != to }); i >= 0 {
 		spec := &donav1.StartRolloutRequest{Service: l.service, CanaryVariant: to, StableVariant: from[i], StandbySeconds: new(uint32(DefaultStandbySeconds))}
-		_, err := c.Switch(tx, actor, spec, "a rolling update replaces "+from[i]+" without a canary")
+		_, err := c.Switch(tx, actor, spec, "a rolling update replaces "+from[i]+" without a canary"+note)
 		return err
 	}
 	if len(l.serving) > 0 {

@@ -54,8 +54,12 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 		return err
 	}
 	if configured.Proportional && len(c.Weights) > 1 {
-		limitToEndpoints(configured.Weights, c)
-		limitToEndpoints(c.Weights, c)
+		history, err := p.VariantHistory(tx, c.Service)
+		if err != nil {
+			return err
+		}
+		fitToEndpoints(configured.Weights, c, history)
+		fitToEndpoints(c.Weights, c, history)
 	}
 	if policy.LastResortDisabled {
 		failOver(c)

@@ -62,7 +62,7 @@ func (p *Plane) createAutomatic(tx store.Tx, lease *statev1.Lease) error {
 	if exists, err := p.Exists(tx, lease.Scope); err != nil || exists {
 		return err
 	}
-	return p.makeAutomatic(tx, lease.Scope, cmp.Or(lease.Identity, p.host), "endpoint "+lease.Id+" created the service with automatic rollouts")
+	return p.makeAutomatic(tx, lease.Scope, cmp.Or(lease.Identity, p.host), "endpoint "+lease.Id+" created the service with automatic rollouts", 0)
 }
 
 // DefaultToAutomatic turns on automatic rollouts for a service that has nothing but endpoints.
@@ -71,21 +71,23 @@ func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string) error {
 	if _, err := store.Load(tx, headKey(service), &head); err != nil || head.Configured {
 		return err
 	}
-	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts")
+	const evidenceWaitSeconds = 120 // so that a quiet service's release fits in Helm's default timeout
+	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", evidenceWaitSeconds)
 }
 
-func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string) error {
+func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, evidenceWaitSeconds uint32) error {
 	template, err := initialTemplate(tx)
 	if err != nil {
 		return err
 	}
 	template.Service = service
-	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
-		return err
-	}
 	policy := &donav1.ServicePolicy{HoldNewVariants: true}
 	if comparison.Selected(template) { // otherwise an older host would reject the service's export
 		policy.UpstreamTimeoutMs = uint32(upstreamtimeout.Initial.Milliseconds())
+		template.EvidenceWaitSeconds = evidenceWaitSeconds
+	}
+	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
+		return err
 	}
 	if err := store.Save(tx, policyKey(service), &statev1.Policy{Policy: policy}); err != nil {
 		return err

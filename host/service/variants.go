@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -68,10 +69,16 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 			return err
 		}
 	}
-	if err := store.Save(tx, variantsKey(service), history); err != nil || slices.Equal(retiredVariants(&old), retiredVariants(history)) {
+	if err := store.Save(tx, variantsKey(service), history); err != nil || sameRouting(&old, history) {
 		return err
 	}
-	return p.touch(tx, service, change{urgent: true}) // the last resort changes
+	return p.touch(tx, service, change{urgent: true})
+}
+
+// sameRouting reports whether two histories give a snapshot the same last resort and split.
+func sameRouting(a, b *statev1.VariantHistory) bool {
+	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
+	return slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
 }
 
 // PendingVariants lists the services with a variant that awaits its rollout or retirement.

@@ -5,11 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/rolling"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Weights reads the service's split and the revision that wrote it; version 0
@@ -49,28 +50,29 @@ func (p *Plane) PutWeights(tx store.Tx, service string, weights []*donav1.Varian
 	})
 }
 
-// limitToEndpoints lowers the canary's weight to its share of a snapshot's eligible endpoints.
-// A rolling update cannot add canary endpoints on demand, and an autoscaler would remove the
-// stable ones if they were idle. After the promotion, the standby serves until it has none.
-func limitToEndpoints(weights []*donav1.VariantWeight, c *donav1.ConfigSnapshot) {
+// fitToEndpoints adjusts the split of a rolling update to a snapshot's eligible endpoints. After
+// the promotion, the standby serves until it has none.
+func fitToEndpoints(weights []*donav1.VariantWeight, c *donav1.ConfigSnapshot, history *statev1.VariantHistory) {
 	canary, stable := weights[0], weights[1]
-	count := map[string]uint32{}
+	count := map[string]int{}
 	for _, e := range c.Endpoints {
 		if e.LbWeight > 0 && permitted(c, e) {
 			count[e.Variant]++
 		}
 	}
-	if count[canary.Variant] == 0 || count[stable.Variant] == 0 {
+	pods := rolling.Pods{Canary: count[canary.Variant], Stable: count[stable.Variant]}
+	if canary.UnderAnalysis {
+		pods.Proxies = int(rolling.Update(history, canary.Variant).GetJoinedProxies())
+	}
+	step := cmp.Or(canary.BasisPoints, canary.Weight*100)
+	share := pods.Split(step)
+	if share == step {
 		return
 	}
-	limit := max(1, 10_000*count[canary.Variant]/(count[canary.Variant]+count[stable.Variant]))
-	if limit >= cmp.Or(canary.BasisPoints, canary.Weight*100) {
-		return
-	}
-	canary.Weight, stable.Weight, stable.Standby = limit/100, 100-limit/100, false
+	canary.Weight, stable.Weight, stable.Standby = share/100, 100-share/100, false
 	canary.BasisPoints, stable.BasisPoints = 0, 0
-	if limit%100 != 0 {
-		canary.BasisPoints, stable.BasisPoints = limit, 10_000-limit
+	if share%100 != 0 {
+		canary.BasisPoints, stable.BasisPoints = share, 10_000-share
 	}
 }
 

@@ -3776,8 +3776,13 @@ type StartRolloutRequest struct {
 	// How long the replaced variant stays on standby before it is retired. Absent = 600 if the
 	// rollout is automatic, and otherwise until the weights next change.
 	StandbySeconds *uint32 `protobuf:"varint,29,opt,name=standby_seconds,json=standbySeconds,proto3,oneof" json:"standby_seconds,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Compare gate: how much longer than its duration a step waits for more evidence. 0 = 600.
+	EvidenceWaitSeconds uint32 `protobuf:"varint,30,opt,name=evidence_wait_seconds,json=evidenceWaitSeconds,proto3" json:"evidence_wait_seconds,omitempty"`
+	// Set only by the host, for a rolling update: the largest share in basis points. The first step
+	// that reaches it is the last one.
+	ShareLimit    uint32 `protobuf:"varint,31,opt,name=share_limit,json=shareLimit,proto3" json:"share_limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
@@ -4009,6 +4014,20 @@ func (x *StartRolloutRequest) GetAuto() bool {
 func (x *StartRolloutRequest) GetStandbySeconds() uint32 {
 	if x != nil && x.StandbySeconds != nil {
 		return *x.StandbySeconds
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetEvidenceWaitSeconds() uint32 {
+	if x != nil {
+		return x.EvidenceWaitSeconds
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetShareLimit() uint32 {
+	if x != nil {
+		return x.ShareLimit
 	}
 	return 0
 }
@@ -4324,35 +4343,36 @@ func (x *ControlRolloutRequest) GetDifferences() []string {
 }
 
 type RolloutStatus struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	CanaryVariant    string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
-	StableVariant    string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	State            RolloutStatus_State    `protobuf:"varint,4,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
-	StepIndex        uint32                 `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	StepPercent      uint32                 `protobuf:"varint,6,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"`
-	StepStartedUnix  int64                  `protobuf:"varint,7,opt,name=step_started_unix,json=stepStartedUnix,proto3" json:"step_started_unix,omitempty"`
-	CanaryRequests   uint64                 `protobuf:"varint,8,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
-	CanaryErrors     uint64                 `protobuf:"varint,9,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
-	Reason           string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // human-readable explanation of the state
-	Analysis         []*AnalysisResult      `protobuf:"bytes,11,rep,name=analysis,proto3" json:"analysis,omitempty"`
-	DwellMs          uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // time elapsed in this step
-	RequestsNeeded   uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // requests still required to reach min_requests; 0 = reached
-	Steps            []uint32               `protobuf:"varint,14,rep,packed,name=steps,proto3" json:"steps,omitempty"`
-	Id               string                 `protobuf:"bytes,15,opt,name=id,proto3" json:"id,omitempty"`
-	Schedule         []*RolloutStep         `protobuf:"bytes,16,rep,name=schedule,proto3" json:"schedule,omitempty"` // set if the request had one; steps and step_percent are then rounded down
-	AwaitingApproval bool                   `protobuf:"varint,17,opt,name=awaiting_approval,json=awaitingApproval,proto3" json:"awaiting_approval,omitempty"`
-	Alarm            string                 `protobuf:"bytes,18,opt,name=alarm,proto3" json:"alarm,omitempty"` // a deferred rollback or abort, or an exceeded progress deadline
-	CanaryAbandoned  uint64                 `protobuf:"varint,19,opt,name=canary_abandoned,json=canaryAbandoned,proto3" json:"canary_abandoned,omitempty"`
-	CanaryWaiting    uint64                 `protobuf:"varint,20,opt,name=canary_waiting,json=canaryWaiting,proto3" json:"canary_waiting,omitempty"` // calls that have waited a second or longer
-	CanaryStreams    uint64                 `protobuf:"varint,21,opt,name=canary_streams,json=canaryStreams,proto3" json:"canary_streams,omitempty"`
-	CanaryCrashes    uint32                 `protobuf:"varint,22,opt,name=canary_crashes,json=canaryCrashes,proto3" json:"canary_crashes,omitempty"`
-	CanaryFlags      []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"`  // after an abort: flags that still route to the canary
-	Automatic        bool                   `protobuf:"varint,24,opt,name=automatic,proto3" json:"automatic,omitempty"`                        // the host started it when the canary registered
-	SecondsLeft      uint32                 `protobuf:"varint,25,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // compare gate: estimated time until the promotion; 0 = unknown
-	Difference       string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                       // compare gate: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Service            string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	CanaryVariant      string                 `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
+	StableVariant      string                 `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
+	State              RolloutStatus_State    `protobuf:"varint,4,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
+	StepIndex          uint32                 `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	StepPercent        uint32                 `protobuf:"varint,6,opt,name=step_percent,json=stepPercent,proto3" json:"step_percent,omitempty"`
+	StepStartedUnix    int64                  `protobuf:"varint,7,opt,name=step_started_unix,json=stepStartedUnix,proto3" json:"step_started_unix,omitempty"`
+	CanaryRequests     uint64                 `protobuf:"varint,8,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
+	CanaryErrors       uint64                 `protobuf:"varint,9,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
+	Reason             string                 `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"` // human-readable explanation of the state
+	Analysis           []*AnalysisResult      `protobuf:"bytes,11,rep,name=analysis,proto3" json:"analysis,omitempty"`
+	DwellMs            uint64                 `protobuf:"varint,12,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                      // time elapsed in this step
+	RequestsNeeded     uint64                 `protobuf:"varint,13,opt,name=requests_needed,json=requestsNeeded,proto3" json:"requests_needed,omitempty"` // requests still required to reach min_requests; 0 = reached
+	Steps              []uint32               `protobuf:"varint,14,rep,packed,name=steps,proto3" json:"steps,omitempty"`
+	Id                 string                 `protobuf:"bytes,15,opt,name=id,proto3" json:"id,omitempty"`
+	Schedule           []*RolloutStep         `protobuf:"bytes,16,rep,name=schedule,proto3" json:"schedule,omitempty"` // set if the request had one; steps and step_percent are then rounded down
+	AwaitingApproval   bool                   `protobuf:"varint,17,opt,name=awaiting_approval,json=awaitingApproval,proto3" json:"awaiting_approval,omitempty"`
+	Alarm              string                 `protobuf:"bytes,18,opt,name=alarm,proto3" json:"alarm,omitempty"` // a deferred rollback or abort, or an exceeded progress deadline
+	CanaryAbandoned    uint64                 `protobuf:"varint,19,opt,name=canary_abandoned,json=canaryAbandoned,proto3" json:"canary_abandoned,omitempty"`
+	CanaryWaiting      uint64                 `protobuf:"varint,20,opt,name=canary_waiting,json=canaryWaiting,proto3" json:"canary_waiting,omitempty"` // calls that have waited a second or longer
+	CanaryStreams      uint64                 `protobuf:"varint,21,opt,name=canary_streams,json=canaryStreams,proto3" json:"canary_streams,omitempty"`
+	CanaryCrashes      uint32                 `protobuf:"varint,22,opt,name=canary_crashes,json=canaryCrashes,proto3" json:"canary_crashes,omitempty"`
+	CanaryFlags        []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"`                         // after an abort: flags that still route to the canary
+	Automatic          bool                   `protobuf:"varint,24,opt,name=automatic,proto3" json:"automatic,omitempty"`                                               // the host started it when the canary registered
+	SecondsLeft        uint32                 `protobuf:"varint,25,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`                        // compare gate: estimated time until the promotion; 0 = unknown
+	Difference         string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                                              // compare gate: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
+	TrafficBasisPoints uint32                 `protobuf:"varint,27,opt,name=traffic_basis_points,json=trafficBasisPoints,proto3" json:"traffic_basis_points,omitempty"` // rolling update: the canary's share, estimated from the numbers of pods and joined proxies
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *RolloutStatus) Reset() {
@@ -4565,6 +4585,13 @@ func (x *RolloutStatus) GetDifference() string {
 		return x.Difference
 	}
 	return ""
+}
+
+func (x *RolloutStatus) GetTrafficBasisPoints() uint32 {
+	if x != nil {
+		return x.TrafficBasisPoints
+	}
+	return 0
 }
 
 type AnalysisResult struct {
@@ -8272,7 +8299,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
-	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\"\xbe\t\n" +
+	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\"\x93\n" +
+	"\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -8305,7 +8333,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"no_traffic\x18\x1a \x01(\bR\tnoTraffic\x125\n" +
 	"\x14min_capacity_percent\x18\x1b \x01(\rH\x01R\x12minCapacityPercent\x88\x01\x01\x12\x12\n" +
 	"\x04auto\x18\x1c \x01(\bR\x04auto\x12,\n" +
-	"\x0fstandby_seconds\x18\x1d \x01(\rH\x02R\x0estandbySeconds\x88\x01\x01B\x0e\n" +
+	"\x0fstandby_seconds\x18\x1d \x01(\rH\x02R\x0estandbySeconds\x88\x01\x01\x122\n" +
+	"\x15evidence_wait_seconds\x18\x1e \x01(\rR\x13evidenceWaitSeconds\x12\x1f\n" +
+	"\vshare_limit\x18\x1f \x01(\rR\n" +
+	"shareLimitB\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_seconds\"f\n" +
@@ -8357,7 +8388,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xfb\b\n" +
+	"\"\xad\t\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -8388,7 +8419,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fseconds_left\x18\x19 \x01(\rR\vsecondsLeft\x12\x1e\n" +
 	"\n" +
 	"difference\x18\x1a \x01(\tR\n" +
-	"difference\"\xc1\x01\n" +
+	"difference\x120\n" +
+	"\x14traffic_basis_points\x18\x1b \x01(\rR\x12trafficBasisPoints\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +

@@ -308,7 +308,15 @@ type SyncVariantsRequest struct {
 	Canary *SyncedVariant `protobuf:"bytes,5,opt,name=canary,proto3" json:"canary,omitempty"`
 	// The update can get no canary, and the request only keeps the host from starting a rollout
 	// of its own. It has no effect on a service without automatic rollouts.
-	Skipped       bool `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped bool           `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Control *CanaryControl `protobuf:"bytes,7,opt,name=control,proto3" json:"control,omitempty"`
+	// The canary's share of the pods when all have started, in basis points; 0 = unknown.
+	ShareLimit uint32 `protobuf:"varint,8,opt,name=share_limit,json=shareLimit,proto3" json:"share_limit,omitempty"`
+	// The number of proxies among the endpoints of the application's own load balancer. They get
+	// only part of the requests, so snapshots give the canary a larger share of that part.
+	JoinedProxies uint32 `protobuf:"varint,9,opt,name=joined_proxies,json=joinedProxies,proto3" json:"joined_proxies,omitempty"`
+	// No pod is meant to run, which stops the rollout's timers.
+	ScaledToZero  bool `protobuf:"varint,10,opt,name=scaled_to_zero,json=scaledToZero,proto3" json:"scaled_to_zero,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,6 +393,109 @@ func (x *SyncVariantsRequest) GetSkipped() bool {
 	return false
 }
 
+func (x *SyncVariantsRequest) GetControl() *CanaryControl {
+	if x != nil {
+		return x.Control
+	}
+	return nil
+}
+
+func (x *SyncVariantsRequest) GetShareLimit() uint32 {
+	if x != nil {
+		return x.ShareLimit
+	}
+	return 0
+}
+
+func (x *SyncVariantsRequest) GetJoinedProxies() uint32 {
+	if x != nil {
+		return x.JoinedProxies
+	}
+	return 0
+}
+
+func (x *SyncVariantsRequest) GetScaledToZero() bool {
+	if x != nil {
+		return x.ScaledToZero
+	}
+	return false
+}
+
+// CanaryControl is what the owner of a workload requests. The host does not apply a field that is
+// invalid or would override the service's template, and lists it in VariantStatus.rejected.
+type CanaryControl struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Keys of a service file's rollout section, as YAML of at most 4 KiB. They replace those of the
+	// template. A change restarts the rollout, and no rollout starts while they are rejected.
+	Settings string `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Approves the canary's steps up to this one, counted from 1.
+	Approve uint32 `protobuf:"varint,2,opt,name=approve,proto3" json:"approve,omitempty"`
+	// The canary's deliberate differences, each as SYMPTOM or SYMPTOM:ROUTE.
+	Accept []string `protobuf:"bytes,3,rep,name=accept,proto3" json:"accept,omitempty"`
+	// Promotes the canary without a rollout.
+	Skip          bool `protobuf:"varint,4,opt,name=skip,proto3" json:"skip,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CanaryControl) Reset() {
+	*x = CanaryControl{}
+	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CanaryControl) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CanaryControl) ProtoMessage() {}
+
+func (x *CanaryControl) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CanaryControl.ProtoReflect.Descriptor instead.
+func (*CanaryControl) Descriptor() ([]byte, []int) {
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CanaryControl) GetSettings() string {
+	if x != nil {
+		return x.Settings
+	}
+	return ""
+}
+
+func (x *CanaryControl) GetApprove() uint32 {
+	if x != nil {
+		return x.Approve
+	}
+	return 0
+}
+
+func (x *CanaryControl) GetAccept() []string {
+	if x != nil {
+		return x.Accept
+	}
+	return nil
+}
+
+func (x *CanaryControl) GetSkip() bool {
+	if x != nil {
+		return x.Skip
+	}
+	return false
+}
+
 type SyncedVariant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -396,7 +507,7 @@ type SyncedVariant struct {
 
 func (x *SyncedVariant) Reset() {
 	*x = SyncedVariant{}
-	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	mi := &file_dona_v1_sync_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +519,7 @@ func (x *SyncedVariant) String() string {
 func (*SyncedVariant) ProtoMessage() {}
 
 func (x *SyncedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sync_proto_msgTypes[4]
+	mi := &file_dona_v1_sync_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +532,7 @@ func (x *SyncedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncedVariant.ProtoReflect.Descriptor instead.
 func (*SyncedVariant) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sync_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SyncedVariant) GetName() string {
@@ -448,7 +559,7 @@ type ListSyncedEndpointsRequest struct {
 
 func (x *ListSyncedEndpointsRequest) Reset() {
 	*x = ListSyncedEndpointsRequest{}
-	mi := &file_dona_v1_sync_proto_msgTypes[5]
+	mi := &file_dona_v1_sync_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +571,7 @@ func (x *ListSyncedEndpointsRequest) String() string {
 func (*ListSyncedEndpointsRequest) ProtoMessage() {}
 
 func (x *ListSyncedEndpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sync_proto_msgTypes[5]
+	mi := &file_dona_v1_sync_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +584,7 @@ func (x *ListSyncedEndpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSyncedEndpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListSyncedEndpointsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sync_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListSyncedEndpointsRequest) GetSource() string {
@@ -501,7 +612,7 @@ type ListSyncedEndpointsReply struct {
 
 func (x *ListSyncedEndpointsReply) Reset() {
 	*x = ListSyncedEndpointsReply{}
-	mi := &file_dona_v1_sync_proto_msgTypes[6]
+	mi := &file_dona_v1_sync_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +624,7 @@ func (x *ListSyncedEndpointsReply) String() string {
 func (*ListSyncedEndpointsReply) ProtoMessage() {}
 
 func (x *ListSyncedEndpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_sync_proto_msgTypes[6]
+	mi := &file_dona_v1_sync_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,7 +637,7 @@ func (x *ListSyncedEndpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSyncedEndpointsReply.ProtoReflect.Descriptor instead.
 func (*ListSyncedEndpointsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_sync_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_sync_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListSyncedEndpointsReply) GetServices() []string {
@@ -569,14 +680,25 @@ const file_dona_v1_sync_proto_rawDesc = "" +
 	"\x12SyncEndpointsReply\x12(\n" +
 	"\x10previous_sync_id\x18\x01 \x01(\x06R\x0epreviousSyncId\x12\x1c\n" +
 	"\tconflicts\x18\x02 \x03(\tR\tconflicts\x12\x18\n" +
-	"\astandby\x18\x03 \x01(\bR\astandby\"\xdd\x01\n" +
+	"\astandby\x18\x03 \x01(\bR\astandby\"\xfd\x02\n" +
 	"\x13SyncVariantsRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\tR\brevision\x12.\n" +
 	"\x06stable\x18\x04 \x01(\v2\x16.dona.v1.SyncedVariantR\x06stable\x12.\n" +
 	"\x06canary\x18\x05 \x01(\v2\x16.dona.v1.SyncedVariantR\x06canary\x12\x18\n" +
-	"\askipped\x18\x06 \x01(\bR\askipped\"9\n" +
+	"\askipped\x18\x06 \x01(\bR\askipped\x120\n" +
+	"\acontrol\x18\a \x01(\v2\x16.dona.v1.CanaryControlR\acontrol\x12\x1f\n" +
+	"\vshare_limit\x18\b \x01(\rR\n" +
+	"shareLimit\x12%\n" +
+	"\x0ejoined_proxies\x18\t \x01(\rR\rjoinedProxies\x12$\n" +
+	"\x0escaled_to_zero\x18\n" +
+	" \x01(\bR\fscaledToZero\"q\n" +
+	"\rCanaryControl\x12\x1a\n" +
+	"\bsettings\x18\x01 \x01(\tR\bsettings\x12\x18\n" +
+	"\aapprove\x18\x02 \x01(\rR\aapprove\x12\x16\n" +
+	"\x06accept\x18\x03 \x03(\tR\x06accept\x12\x12\n" +
+	"\x04skip\x18\x04 \x01(\bR\x04skip\"9\n" +
 	"\rSyncedVariant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\"N\n" +
@@ -604,33 +726,35 @@ func file_dona_v1_sync_proto_rawDescGZIP() []byte {
 	return file_dona_v1_sync_proto_rawDescData
 }
 
-var file_dona_v1_sync_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_dona_v1_sync_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_dona_v1_sync_proto_goTypes = []any{
 	(*SyncedEndpoint)(nil),             // 0: dona.v1.SyncedEndpoint
 	(*SyncEndpointsRequest)(nil),       // 1: dona.v1.SyncEndpointsRequest
 	(*SyncEndpointsReply)(nil),         // 2: dona.v1.SyncEndpointsReply
 	(*SyncVariantsRequest)(nil),        // 3: dona.v1.SyncVariantsRequest
-	(*SyncedVariant)(nil),              // 4: dona.v1.SyncedVariant
-	(*ListSyncedEndpointsRequest)(nil), // 5: dona.v1.ListSyncedEndpointsRequest
-	(*ListSyncedEndpointsReply)(nil),   // 6: dona.v1.ListSyncedEndpointsReply
-	(*VariantStatus)(nil),              // 7: dona.v1.VariantStatus
+	(*CanaryControl)(nil),              // 4: dona.v1.CanaryControl
+	(*SyncedVariant)(nil),              // 5: dona.v1.SyncedVariant
+	(*ListSyncedEndpointsRequest)(nil), // 6: dona.v1.ListSyncedEndpointsRequest
+	(*ListSyncedEndpointsReply)(nil),   // 7: dona.v1.ListSyncedEndpointsReply
+	(*VariantStatus)(nil),              // 8: dona.v1.VariantStatus
 }
 var file_dona_v1_sync_proto_depIdxs = []int32{
 	0, // 0: dona.v1.SyncEndpointsRequest.put:type_name -> dona.v1.SyncedEndpoint
-	4, // 1: dona.v1.SyncVariantsRequest.stable:type_name -> dona.v1.SyncedVariant
-	4, // 2: dona.v1.SyncVariantsRequest.canary:type_name -> dona.v1.SyncedVariant
-	0, // 3: dona.v1.ListSyncedEndpointsReply.endpoints:type_name -> dona.v1.SyncedEndpoint
-	1, // 4: dona.v1.EndpointSync.SyncEndpoints:input_type -> dona.v1.SyncEndpointsRequest
-	5, // 5: dona.v1.EndpointSync.ListSyncedEndpoints:input_type -> dona.v1.ListSyncedEndpointsRequest
-	3, // 6: dona.v1.EndpointSync.SyncVariants:input_type -> dona.v1.SyncVariantsRequest
-	2, // 7: dona.v1.EndpointSync.SyncEndpoints:output_type -> dona.v1.SyncEndpointsReply
-	6, // 8: dona.v1.EndpointSync.ListSyncedEndpoints:output_type -> dona.v1.ListSyncedEndpointsReply
-	7, // 9: dona.v1.EndpointSync.SyncVariants:output_type -> dona.v1.VariantStatus
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	5, // 1: dona.v1.SyncVariantsRequest.stable:type_name -> dona.v1.SyncedVariant
+	5, // 2: dona.v1.SyncVariantsRequest.canary:type_name -> dona.v1.SyncedVariant
+	4, // 3: dona.v1.SyncVariantsRequest.control:type_name -> dona.v1.CanaryControl
+	0, // 4: dona.v1.ListSyncedEndpointsReply.endpoints:type_name -> dona.v1.SyncedEndpoint
+	1, // 5: dona.v1.EndpointSync.SyncEndpoints:input_type -> dona.v1.SyncEndpointsRequest
+	6, // 6: dona.v1.EndpointSync.ListSyncedEndpoints:input_type -> dona.v1.ListSyncedEndpointsRequest
+	3, // 7: dona.v1.EndpointSync.SyncVariants:input_type -> dona.v1.SyncVariantsRequest
+	2, // 8: dona.v1.EndpointSync.SyncEndpoints:output_type -> dona.v1.SyncEndpointsReply
+	7, // 9: dona.v1.EndpointSync.ListSyncedEndpoints:output_type -> dona.v1.ListSyncedEndpointsReply
+	8, // 10: dona.v1.EndpointSync.SyncVariants:output_type -> dona.v1.VariantStatus
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_sync_proto_init() }
@@ -645,7 +769,7 @@ func file_dona_v1_sync_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_sync_proto_rawDesc), len(file_dona_v1_sync_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

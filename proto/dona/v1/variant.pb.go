@@ -205,8 +205,9 @@ type VariantStatus struct {
 	Automatic bool                   `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"` // the service has automatic rollouts
 	// The variant is retired or quarantined and another one serves in its place, so its
 	// instances can stop.
-	Stop          bool  `protobuf:"varint,8,opt,name=stop,proto3" json:"stop,omitempty"`
-	RetireUnix    int64 `protobuf:"varint,9,opt,name=retire_unix,json=retireUnix,proto3" json:"retire_unix,omitempty"` // STANDBY: the earliest time of its retirement; 0 = none is planned
+	Stop          bool              `protobuf:"varint,8,opt,name=stop,proto3" json:"stop,omitempty"`
+	RetireUnix    int64             `protobuf:"varint,9,opt,name=retire_unix,json=retireUnix,proto3" json:"retire_unix,omitempty"`                                                     // STANDBY: the earliest time of its retirement; 0 = none is planned
+	Rejected      map[string]string `protobuf:"bytes,10,rep,name=rejected,proto3" json:"rejected,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // SyncVariants: why fields of CanaryControl were not applied, by field name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -304,6 +305,13 @@ func (x *VariantStatus) GetRetireUnix() int64 {
 	return 0
 }
 
+func (x *VariantStatus) GetRejected() map[string]string {
+	if x != nil {
+		return x.Rejected
+	}
+	return nil
+}
+
 var File_dona_v1_variant_proto protoreflect.FileDescriptor
 
 const file_dona_v1_variant_proto_rawDesc = "" +
@@ -311,7 +319,7 @@ const file_dona_v1_variant_proto_rawDesc = "" +
 	"\x15dona/v1/variant.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"I\n" +
 	"\x13WatchVariantRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
-	"\avariant\x18\x02 \x01(\tR\avariant\"\xf9\x04\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\"\xf8\x05\n" +
 	"\rVariantStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x122\n" +
@@ -322,7 +330,12 @@ const file_dona_v1_variant_proto_rawDesc = "" +
 	"\tautomatic\x18\a \x01(\bR\tautomatic\x12\x12\n" +
 	"\x04stop\x18\b \x01(\bR\x04stop\x12\x1f\n" +
 	"\vretire_unix\x18\t \x01(\x03R\n" +
-	"retireUnix\"\xa8\x01\n" +
+	"retireUnix\x12@\n" +
+	"\brejected\x18\n" +
+	" \x03(\v2$.dona.v1.VariantStatus.RejectedEntryR\brejected\x1a;\n" +
+	"\rRejectedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x01\x12\x0e\n" +
@@ -356,25 +369,27 @@ func file_dona_v1_variant_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_variant_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dona_v1_variant_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_dona_v1_variant_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_dona_v1_variant_proto_goTypes = []any{
 	(VariantStatus_State)(0),    // 0: dona.v1.VariantStatus.State
 	(VariantStatus_Outcome)(0),  // 1: dona.v1.VariantStatus.Outcome
 	(*WatchVariantRequest)(nil), // 2: dona.v1.WatchVariantRequest
 	(*VariantStatus)(nil),       // 3: dona.v1.VariantStatus
-	(*RolloutStatus)(nil),       // 4: dona.v1.RolloutStatus
+	nil,                         // 4: dona.v1.VariantStatus.RejectedEntry
+	(*RolloutStatus)(nil),       // 5: dona.v1.RolloutStatus
 }
 var file_dona_v1_variant_proto_depIdxs = []int32{
 	0, // 0: dona.v1.VariantStatus.state:type_name -> dona.v1.VariantStatus.State
 	1, // 1: dona.v1.VariantStatus.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	4, // 2: dona.v1.VariantStatus.rollout:type_name -> dona.v1.RolloutStatus
-	2, // 3: dona.v1.Variants.WatchVariant:input_type -> dona.v1.WatchVariantRequest
-	3, // 4: dona.v1.Variants.WatchVariant:output_type -> dona.v1.VariantStatus
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	5, // 2: dona.v1.VariantStatus.rollout:type_name -> dona.v1.RolloutStatus
+	4, // 3: dona.v1.VariantStatus.rejected:type_name -> dona.v1.VariantStatus.RejectedEntry
+	2, // 4: dona.v1.Variants.WatchVariant:input_type -> dona.v1.WatchVariantRequest
+	3, // 5: dona.v1.Variants.WatchVariant:output_type -> dona.v1.VariantStatus
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_variant_proto_init() }
@@ -389,7 +404,7 @@ func file_dona_v1_variant_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_variant_proto_rawDesc), len(file_dona_v1_variant_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1075,9 +1075,10 @@ func (x *Crash) GetDetail() string {
 // svc/<service>/variants: the variants of rollouts and, if the service has automatic
 // rollouts, of endpoints. Index variants/pending: services with one that is WAITING or RETIRING.
 type VariantHistory struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Variants      []*VariantRecord       `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`                                                                       // in the order first seen
-	Synced        map[string][]byte      `protobuf:"bytes,2,rep,name=synced,proto3" json:"synced,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by source: the SHA-256 of its last SyncVariantsRequest
+	state         protoimpl.MessageState             `protogen:"open.v1"`
+	Variants      []*VariantRecord                   `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`                                                                         // in the order first seen
+	Synced        map[string][]byte                  `protobuf:"bytes,2,rep,name=synced,proto3" json:"synced,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`   // by source: the SHA-256 of its last revision and variants
+	Updates       map[string]*v1.SyncVariantsRequest `protobuf:"bytes,3,rep,name=updates,proto3" json:"updates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by source: its last request, if that has a canary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1122,6 +1123,13 @@ func (x *VariantHistory) GetVariants() []*VariantRecord {
 func (x *VariantHistory) GetSynced() map[string][]byte {
 	if x != nil {
 		return x.Synced
+	}
+	return nil
+}
+
+func (x *VariantHistory) GetUpdates() map[string]*v1.SyncVariantsRequest {
+	if x != nil {
+		return x.Updates
 	}
 	return nil
 }
@@ -1971,7 +1979,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\"\xcd\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\"\xcd\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -2071,13 +2079,17 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xbe\x01\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xd9\x02\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
-	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x1a9\n" +
+	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
+	"\aupdates\x18\x03 \x03(\v2%.state.v1.VariantHistory.UpdatesEntryR\aupdates\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xcf\x05\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
+	"\fUpdatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x122\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xcf\x05\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2173,84 +2185,88 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_state_v1_service_proto_goTypes = []any{
-	(VariantRecord_Stage)(0),      // 0: state.v1.VariantRecord.Stage
-	(*ServiceHead)(nil),           // 1: state.v1.ServiceHead
-	(*ServiceList)(nil),           // 2: state.v1.ServiceList
-	(*EndpointCalls)(nil),         // 3: state.v1.EndpointCalls
-	(*ExposureWindow)(nil),        // 4: state.v1.ExposureWindow
-	(*ExposureTally)(nil),         // 5: state.v1.ExposureTally
-	(*Cell)(nil),                  // 6: state.v1.Cell
-	(*EndpointState)(nil),         // 7: state.v1.EndpointState
-	(*LastResortState)(nil),       // 8: state.v1.LastResortState
-	(*SilentEndpoint)(nil),        // 9: state.v1.SilentEndpoint
-	(*AddressOwner)(nil),          // 10: state.v1.AddressOwner
-	(*SyncSource)(nil),            // 11: state.v1.SyncSource
-	(*Crashes)(nil),               // 12: state.v1.Crashes
-	(*Crash)(nil),                 // 13: state.v1.Crash
-	(*VariantHistory)(nil),        // 14: state.v1.VariantHistory
-	(*VariantRecord)(nil),         // 15: state.v1.VariantRecord
-	(*FlagState)(nil),             // 16: state.v1.FlagState
-	(*FlagChangeRecord)(nil),      // 17: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),        // 18: state.v1.FlagDefinition
-	(*Weights)(nil),               // 19: state.v1.Weights
-	(*Quarantine)(nil),            // 20: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),    // 21: state.v1.QuarantinedVariant
-	(*Policy)(nil),                // 22: state.v1.Policy
-	(*PlanState)(nil),             // 23: state.v1.PlanState
-	(*Planning)(nil),              // 24: state.v1.Planning
-	(*CallerLog)(nil),             // 25: state.v1.CallerLog
-	nil,                           // 26: state.v1.EndpointState.LabelsEntry
-	nil,                           // 27: state.v1.LastResortState.ServedMsEntry
-	nil,                           // 28: state.v1.VariantHistory.SyncedEntry
-	(v1.Reason)(0),                // 29: dona.v1.Reason
-	(*v1.Endpoint)(nil),           // 30: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0), // 31: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),             // 32: state.v1.Leftovers
-	(*v1.FlagRule)(nil),           // 33: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),           // 34: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),      // 35: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),      // 36: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),               // 37: dona.v1.Plan
-	(*v1.CallerStatus)(nil),       // 38: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),      // 39: dona.v1.EndpointError
-	(*v1.Outage)(nil),             // 40: dona.v1.Outage
+	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
+	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
+	(*ServiceList)(nil),            // 2: state.v1.ServiceList
+	(*EndpointCalls)(nil),          // 3: state.v1.EndpointCalls
+	(*ExposureWindow)(nil),         // 4: state.v1.ExposureWindow
+	(*ExposureTally)(nil),          // 5: state.v1.ExposureTally
+	(*Cell)(nil),                   // 6: state.v1.Cell
+	(*EndpointState)(nil),          // 7: state.v1.EndpointState
+	(*LastResortState)(nil),        // 8: state.v1.LastResortState
+	(*SilentEndpoint)(nil),         // 9: state.v1.SilentEndpoint
+	(*AddressOwner)(nil),           // 10: state.v1.AddressOwner
+	(*SyncSource)(nil),             // 11: state.v1.SyncSource
+	(*Crashes)(nil),                // 12: state.v1.Crashes
+	(*Crash)(nil),                  // 13: state.v1.Crash
+	(*VariantHistory)(nil),         // 14: state.v1.VariantHistory
+	(*VariantRecord)(nil),          // 15: state.v1.VariantRecord
+	(*FlagState)(nil),              // 16: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 17: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 18: state.v1.FlagDefinition
+	(*Weights)(nil),                // 19: state.v1.Weights
+	(*Quarantine)(nil),             // 20: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 21: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 22: state.v1.Policy
+	(*PlanState)(nil),              // 23: state.v1.PlanState
+	(*Planning)(nil),               // 24: state.v1.Planning
+	(*CallerLog)(nil),              // 25: state.v1.CallerLog
+	nil,                            // 26: state.v1.EndpointState.LabelsEntry
+	nil,                            // 27: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 28: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 29: state.v1.VariantHistory.UpdatesEntry
+	(v1.Reason)(0),                 // 30: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 31: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0),  // 32: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 33: state.v1.Leftovers
+	(*v1.FlagRule)(nil),            // 34: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 35: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 36: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 37: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 38: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 39: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 40: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 41: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 42: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	29, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	30, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	30, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	31, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
 	26, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
 	27, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	30, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	31, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	15, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
 	28, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	0,  // 12: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	31, // 13: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	32, // 14: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	33, // 15: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	34, // 16: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	18, // 17: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	18, // 18: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	33, // 19: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	34, // 20: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	35, // 21: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	21, // 22: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	36, // 23: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	37, // 24: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	38, // 25: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	39, // 26: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	40, // 27: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	29, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	0,  // 13: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	32, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	33, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	34, // 16: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	35, // 17: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	18, // 18: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	18, // 19: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	34, // 20: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	35, // 21: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	36, // 22: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	21, // 23: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	37, // 24: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	38, // 25: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	39, // 26: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	40, // 27: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	41, // 28: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	42, // 29: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2266,7 +2282,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -101,6 +101,9 @@ func (s Style) Block(r Rollout) []string {
 		}
 		out = append(out, line)
 	}
+	if share := st.GetTrafficBasisPoints(); share > 0 {
+		out = append(out, fmt.Sprintf("  traffic  the canary gets about %.3g %% of all requests", float64(share)/100))
+	}
 	if !Ended(st.GetState()) && begun(st) {
 		out = append(out, "  elapsed  "+dwell(st, r.StepDwell))
 	}

@@ -1,0 +1,33 @@
+package apply
+
+import (
+	"slices"
+
+	"github.com/dodona-project/dodona/host/config/strict"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// OverrideTemplate replaces the settings of a rollout template that text, a service file's rollout
+// section, names. Workload owners write it, so it cannot add checks: those run on the hosts, with
+// their secrets. After an error, the template is unusable.
+func OverrideTemplate(template *donav1.StartRolloutRequest, text string) error {
+	return strict.Read("rollout", []byte(text), func(v strict.Value) {
+		allowed := v.Valid(func(v strict.Value) {
+			for _, key := range []string{"auto", "gate", "analysis", "standby", "min_capacity"} {
+				if has(v, key) {
+					locate(v, key).Refuse("can be set only in the service's template, with dona apply")
+				}
+			}
+		})
+		if !allowed {
+			return
+		}
+		// Without the key, the codec would select the default gate.
+		for pair := range slices.Chunk(templateCodec(template).write().Content, 2) {
+			if pair[0].Value == "gate" && v.IsMapping() {
+				v.Node().Content = append(v.Node().Content, pair...)
+			}
+		}
+		templateCodec(template).read(v)
+	})
+}
