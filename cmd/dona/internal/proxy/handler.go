@@ -26,6 +26,9 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 	}
 	*w = response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingress.IsGRPC(r)}
 	defer w.finish()
+	if s.membership != nil {
+		s.membership.requested.set()
+	}
 	// A gRPC stream may be quiet for long and has no meaningful total size.
 	if r.ContentLength != 0 && !w.grpc {
 		w.upload = &upload{body: r.Body, control: http.NewResponseController(rw), timeout: s.config.ClientTimeout}
@@ -87,7 +90,7 @@ func (w *response) WriteHeader(status int) {
 		// On a connection that it will reuse, net/http discards the rest of the request
 		// body before it responds, which would corrupt a bidirectional stream.
 		// For HTTP/2, it turns the header into GOAWAY.
-		if w.server.stopping.Load() || w.request.ProtoMajor == 1 && (w.uploading() || w.ambiguous()) {
+		if w.server.stopping.Load() || w.server.membership.withdrawn() || w.request.ProtoMajor == 1 && (w.uploading() || w.ambiguous()) {
 			h.Set("Connection", "close")
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/dodona-project/dodona/cmd/internal/joinapi"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue/logmetric"
 )
 
@@ -68,7 +69,13 @@ func newMetrics(s *Server) *metrics {
 	}, func() float64 { return float64(s.accessLog.Dropped()) })
 	add.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "dona_proxy_requests_in_flight", Help: "Requests and streams in flight.",
-	}, func() float64 { return float64(s.inFlight.Load()) })
+	}, func() float64 {
+		n := s.inFlight.Load()
+		for _, member := range s.members {
+			n += member.inFlight.Load()
+		}
+		return float64(n)
+	})
 	add.NewCounterFunc(prometheus.CounterOpts{
 		Name: "dona_proxy_reports_dropped_total", Help: "Call outcomes and other report items that did not reach a host.",
 	}, func() float64 { return float64(s.client.Stats().Dropped) })
@@ -136,6 +143,7 @@ func serveAuxiliary(server *http.Server, l net.Listener, failed chan<- error) (s
 func (s *Server) adminHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.metrics.registry, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET "+joinapi.Path+"{service}", s.serveJoinStatus)
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), readyWait)

@@ -67,6 +67,9 @@ type Server struct {
 	warnings  *rate.Limiter
 	buffers   bodyBuffers
 
+	members    map[string]*Server // the servers of Join, by service
+	membership *membership        // nil unless this is one of them
+
 	inFlight    atomic.Int64
 	headerBytes atomic.Int64 // of the HTTP/2 requests in flight
 	stopping    atomic.Bool  // responses close their connection
@@ -76,7 +79,7 @@ type Server struct {
 
 // New returns a server that routes with client.
 func New(client *dona.Client, config Config) (*Server, error) {
-	s := &Server{config: config, client: client, warnings: rate.NewLimiter(1, 10)}
+	s := &Server{config: config, client: client, warnings: rate.NewLimiter(1, 10), members: map[string]*Server{}}
 	config.Ingress.Request, config.Ingress.Rewrite = config.Targeting.request, s.rewrite
 	config.Ingress.Plaintext, s.buffers.limit = endpoint.Transports, config.BufferBytes
 	config.Ingress.NoUploadTimeout = true // ClientTimeout applies
@@ -104,7 +107,7 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	// Ending this context cancels every request and closes every connection.
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
-	failed := make(chan error, 4)
+	failed := make(chan error, 4+len(s.members))
 	if admin != nil {
 		defer serveAuxiliary(s.httpServer(s.adminHandler()), admin, failed)()
 	}
@@ -134,6 +137,11 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	if s.config.ACME != nil {
 		s.config.ACME.Start(running)
 	}
+	if s.membership != nil {
+		work.Go(func() { s.membership.closeUnused(l) })
+	}
+	leave, awaitMembers := s.serveMembers(failed)
+	defer awaitMembers()
 	work.Go(func() { failed <- server.Serve(l) })
 	work.Go(func() { failed <- l.admit(); drain() })
 
@@ -143,6 +151,7 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	case <-ctx.Done():
 	}
 	s.stopping.Store(true)
+	leave()
 	s.config.Log.Info("shutting down", "in_flight", s.inFlight.Load())
 	if !errors.Is(context.Cause(ctx), ErrReplaced) {
 		s.unready.Store(true)

@@ -40,6 +40,7 @@ type proxyFlags struct {
 	unitHeader, unitCookie             string
 	attributeHeaders, attributeCookies []string
 	trusted, failures, successes       []string
+	join                               map[string]string // addresses by service
 	streamGrace                        time.Duration
 	outliers, stickyReplica            bool
 }
@@ -48,6 +49,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	c := &f.config
 	fs.StringVar(&f.listen, "listen", "", "address to accept requests on, such as 127.0.0.1:8080 (required without socket activation)")
 	fs.StringVar(&c.Ingress.Service, "service", "", "send every request to this service (default: route by the ingress rules)")
+	fs.StringToStringVar(&f.join, "join", nil, "also listen as `SERVICE=ADDR`, which dona-kube adds to the Kubernetes Service during a canary; repeatable")
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
 	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
 	fs.StringVar(&f.zone, "zone", "", "zone that the proxy runs in, for strategies such as same-zone (default $DONA_ZONE)")
@@ -119,7 +121,21 @@ func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	return cmp.Or(
 		f.resolveTargeting("header", f.unitHeader, f.attributeHeaders),
 		f.resolveTargeting("cookie", f.unitCookie, f.attributeCookies),
-		f.resolveStatuses(), f.resolveACME(fs), f.resolveTLS())
+		f.resolveStatuses(), f.resolveACME(fs), f.resolveTLS(), f.checkJoin())
+}
+
+func (f *proxyFlags) checkJoin() error {
+	for service, address := range f.join {
+		switch _, _, err := net.SplitHostPort(address); {
+		case err != nil, limits.Service(service) != nil:
+			return cliapp.Usagef("--join must be SERVICE=HOST:PORT or SERVICE=:PORT, got %s", limits.Quote(service+"="+address))
+		case f.metricsListen == "":
+			return cliapp.Usagef("--join requires --metrics-listen, on which dona-kube checks the proxy")
+		case f.takeover != "":
+			return cliapp.Usagef("--join cannot be combined with --takeover-socket")
+		}
+	}
+	return nil
 }
 
 // checkProxyFlag validates one flag that was set. An empty value is usually an unset

@@ -99,6 +99,16 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 	if err != nil {
 		return cliapp.Usagef("%v", err)
 	}
+	for service, address := range f.join {
+		listener, err := listenTCP("--join", address, nil)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = listener.Close() }()
+		if err := server.Join(service, listener); err != nil {
+			return cliapp.Usagef("--join: %v", err)
+		}
+	}
 	if w.Identity != nil {
 		server.Register(svidmetric.Expiry(w.Identity))
 	}
