@@ -19,7 +19,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
-KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server
+KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores. With many more, injected outages outlast real leases.

@@ -27,6 +27,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/canary"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/publish"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/shared/buildinfo"
@@ -94,6 +95,11 @@ func run(ctx context.Context, o *options, log *slog.Logger) error {
 		if err != nil {
 			return err
 		}
+		if controller.Join, err = join.New(index.WaitForAPI(config), o.join, log); err != nil {
+			return err
+		}
+		go controller.Join.Run(ctx)
+		controller.RemoveRolledBack = o.removeRolledBack
 		publisher.Replica = replicaName(config)
 		mux.HandleFunc("GET /metrics", controller.ServeMetrics)
 		go controller.Run(ctx, publisher.SyncVariants)

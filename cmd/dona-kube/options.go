@@ -8,9 +8,11 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
 	"github.com/dodona-project/dodona/host/limits"
 )
 
@@ -34,7 +36,8 @@ type options struct {
 
 	kubeconfig, variantLabel, listen string
 	bindings                         discovery.Bindings
-	canary                           bool
+	canary, removeRolledBack         bool
+	join                             join.Options
 }
 
 func parseOptions(args []string) (o *options, err error) {
@@ -50,6 +53,9 @@ func parseOptions(args []string) (o *options, err error) {
 	flags.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, ~/.kube/config, then the pod's service account)")
 	flags.StringVar(&o.variantLabel, "variant-label", "dodona/variant", "pod label that contains the variant")
 	flags.BoolVar(&o.canary, "canary", false, "run a canary for each update of a Deployment with the readiness gate dodona/promoted")
+	flags.BoolVar(&o.removeRolledBack, "remove-rolled-back", false, "delete the pods of a rolled-back canary; requires the chart's admission policy, which denies their replacements")
+	joined := flags.StringSlice("join", nil, "add the proxies to the Service of a bound `NAMESPACE/SERVICE` during its canaries; repeatable")
+	proxies := flags.String("proxy-pods", "", "the proxies for --join, as `NAMESPACE/LABEL-SELECTOR`")
 	flags.StringVar(&o.listen, "listen", "", "address for /healthz, /readyz and, with --canary, /metrics")
 	help := flags.BoolP("help", "h", false, "show this help")
 	version := flags.Bool("version", false, "show the version")
@@ -70,7 +76,27 @@ func parseOptions(args []string) (o *options, err error) {
 	if o.bindings, err = discovery.ParseBindings(*bind); err != nil {
 		return nil, fmt.Errorf("--bind %w", err)
 	}
-	return o, o.check()
+	if o.join.Bindings, err = discovery.ParseBindings(*joined); err != nil {
+		return nil, fmt.Errorf("--join %w", err)
+	}
+	o.join.Namespace, o.join.Selector, _ = strings.Cut(*proxies, "/")
+	return o, cmp.Or(o.check(), o.checkCanary())
+}
+
+func (o *options) checkCanary() error {
+	if !o.canary && (o.removeRolledBack || len(o.join.Bindings) > 0) {
+		return errors.New("--join and --remove-rolled-back require --canary")
+	}
+	selector, err := labels.Parse(o.join.Selector)
+	for namespace, service := range o.join.Bindings.All() {
+		switch {
+		case !o.bindings.Has(namespace, service):
+			return fmt.Errorf("--join %s/%s requires the same --bind", namespace, service)
+		case err != nil, selector.Empty(), len(validation.IsDNS1123Label(o.join.Namespace)) > 0:
+			return errors.New("--join requires --proxy-pods NAMESPACE/LABEL-SELECTOR, such as dodona/app=proxy")
+		}
+	}
+	return nil
 }
 
 func (o *options) check() error {

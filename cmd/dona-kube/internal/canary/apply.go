@@ -3,6 +3,7 @@ package canary
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -52,7 +53,13 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 			note(patch(ctx, c.apps, w, "deployments", "status", object{"metadata": unchanged(w), "status": object{"conditions": []any{p.condition}}}))
 		}
 		if saved && p.event.reason != "" {
-			note(c.announce(ctx, w, p.event))
+			note(c.announce(ctx, w, p.event, ""))
+		}
+		for _, n := range p.notices {
+			note(c.announceOnce(ctx, w, n))
+		}
+		for _, pod := range p.remove {
+			note(c.core.Delete().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).Timeout(writeTimeout).Do(ctx).Error())
 		}
 	}
 	return failure
@@ -80,6 +87,9 @@ func (c *Controller) saveRecords(ctx context.Context, configMap *corev1.ConfigMa
 			return apierrors.NewConflict(appsv1.Resource("replicasets"), r.Name, errors.New("its revision is not cached yet"))
 		} else if record := configMap.Data[r.Name]; !cached && record != "" && owner(&r) != "" {
 			records[r.Name] = record
+			if note := configMap.Data[noteKey(&r)]; note != "" {
+				records[noteKey(&r)] = note
+			}
 		}
 	}
 	if maps.Equal(records, configMap.Data) {
@@ -110,10 +120,26 @@ func patch(ctx context.Context, client *rest.RESTClient, o metav1.Object, resour
 	return nil
 }
 
-func (c *Controller) announce(ctx context.Context, w workload, e event) error {
+// announceOnce derives the Event's name from the notice, so that neither the other replica nor a
+// restart repeats it. If the state outlasts the Event, it is posted again.
+func (c *Controller) announceOnce(ctx context.Context, w workload, n notice) error {
+	const eventLifetime = time.Hour + time.Minute // just above the API server's default
+	name := fmt.Sprintf("dodona-%.12x", sha256.Sum256(fmt.Appendln(nil, w.UID, w.replicaSets[0].revision(), n.key)))
+	if _, posted := c.posted.Get(name); posted {
+		return nil
+	}
+	if err := c.announce(ctx, w, n.event, name); err != nil && !apierrors.IsAlreadyExists(err) {
+		return err
+	}
+	c.posted.Set(name, nil, eventLifetime)
+	return nil
+}
+
+// announce generates a name if it is empty.
+func (c *Controller) announce(ctx context.Context, w workload, e event, name string) error {
 	c.log.Info(e.message, "deployment", w.key())
 	return c.core.Post().Namespace(w.Namespace).Resource("events").Timeout(writeTimeout).Body(&corev1.Event{
-		ObjectMeta:     metav1.ObjectMeta{GenerateName: w.Name + "-"},
+		ObjectMeta:     metav1.ObjectMeta{Name: name, GenerateName: w.Name + "-"},
 		InvolvedObject: corev1.ObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Namespace: w.Namespace, Name: w.Name, UID: w.UID},
 		Type:           e.kind, Reason: e.reason, Message: e.message, Source: corev1.EventSource{Component: "dona-kube"},
 		FirstTimestamp: metav1.Now(), LastTimestamp: metav1.Now(), Count: 1,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -49,13 +50,6 @@ func (c *Controller) watch(ctx context.Context, client *rest.RESTClient, namespa
 	return informer
 }
 
-func items[T any](informer cache.SharedInformer) (all []*T) {
-	for _, item := range informer.GetStore().List() {
-		all = append(all, item.(*T))
-	}
-	return all
-}
-
 // trim drops what no decision reads. It is idempotent.
 func (c *Controller) trim(object any) {
 	if m, ok := object.(metav1.Object); ok {
@@ -67,14 +61,17 @@ func (c *Controller) trim(object any) {
 		all := slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses)
 		o.Status = corev1.PodStatus{Phase: o.Status.Phase, Conditions: o.Status.Conditions}
 		for _, s := range all {
-			if s.RestartCount > 0 {
-				o.Status.ContainerStatuses = append(o.Status.ContainerStatuses, corev1.ContainerStatus{RestartCount: s.RestartCount, Ready: s.Ready})
+			if s.RestartCount > 0 || s.State.Waiting != nil {
+				o.Status.ContainerStatuses = append(o.Status.ContainerStatuses, corev1.ContainerStatus{
+					RestartCount: s.RestartCount, Ready: s.Ready, State: corev1.ContainerState{Waiting: s.State.Waiting},
+				})
 			}
 		}
 	case *corev1.Node:
 		o.Labels, o.Annotations, o.Status = nil, nil, corev1.NodeStatus{Conditions: o.Status.Conditions}
 	case *appsv1.Deployment:
-		o.Annotations, o.Spec.Template.Spec = map[string]string{revisionKey: o.Annotations[revisionKey]}, corev1.PodSpec{}
+		maps.DeleteFunc(o.Annotations, func(key, _ string) bool { return key != revisionKey && !strings.HasPrefix(key, annotationPrefix) })
+		o.Spec.Template.Spec = corev1.PodSpec{}
 	case *appsv1.ReplicaSet:
 		if t := &o.Spec.Template; len(t.Spec.Containers) > 0 {
 			o.Annotations = map[string]string{

@@ -19,10 +19,12 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilcache "k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -35,6 +37,10 @@ const (
 
 // A Controller reconciles the gated Deployments of the bound namespaces.
 type Controller struct {
+	// Set these before Run.
+	Join             *join.Controller
+	RemoveRolledBack bool // an admission policy denies the replacements of rolled-back pods
+
 	core, apps   *rest.RESTClient
 	bindings     discovery.Bindings
 	variantLabel string
@@ -42,6 +48,7 @@ type Controller struct {
 	log          *slog.Logger
 
 	changed, requested chan struct{}
+	posted             *utilcache.Expiring // the names of recent notices
 
 	mu       sync.Mutex
 	requests map[string]*donav1.SyncVariantsRequest // by workload, or by service for skipNotices; replaced, never changed
@@ -60,7 +67,7 @@ func New(config *rest.Config, bindings discovery.Bindings, variantLabel string, 
 	}
 	return &Controller{
 		core: core, apps: apps, bindings: bindings, variantLabel: variantLabel, index: index, log: log,
-		changed: make(chan struct{}, 1), requested: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), requested: make(chan struct{}, 1), posted: utilcache.NewExpiring(),
 	}, cmp.Or(coreErr, appsErr)
 }
 
@@ -80,7 +87,7 @@ func (c *Controller) Run(ctx context.Context, host Host) {
 	}
 	for begin := time.Now(); wait(ctx, c.changed); time.Sleep(settle) {
 		readyNodes := map[string]bool{}
-		for _, node := range items[corev1.Node](nodes) {
+		for _, node := range discovery.Items[corev1.Node](nodes) {
 			readyNodes[node.Name] = slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 				return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 			})
@@ -94,7 +101,7 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 	users, workloads, configMaps := map[string][]string{}, map[string][]workload{}, map[string]*corev1.ConfigMap{}
 	for _, n := range namespaces {
 		if n.synced() {
-			configMaps[n.name] = append(items[corev1.ConfigMap](n.configMaps), new(corev1.ConfigMap))[0]
+			configMaps[n.name] = append(discovery.Items[corev1.ConfigMap](n.configMaps), new(corev1.ConfigMap))[0]
 			workloads[n.name] = c.workloads(n, configMaps[n.name], readyNodes, users)
 		} else if overdue {
 			problems = append(problems, "cannot read namespace "+n.name+", so its gated pods stay unready; see the controller's log and Role")
@@ -107,13 +114,15 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 	var writes sync.WaitGroup
 	failures := make(chan string, len(workloads))
 	for name, all := range workloads {
-		plans, endpoints := make([]plan, len(all)), map[string]discovery.GatedPod{}
+		plans, endpoints, targets := make([]plan, len(all)), map[string]discovery.GatedPod{}, map[string]join.Target{}
 		for i, w := range all {
 			if len(users[w.service]) > 1 {
 				w.problem, w.service = "its service has several Deployments: "+strings.Join(slices.Sorted(slices.Values(users[w.service])), ", "), ""
 			}
 			host := answers[w.key()]
+			w.proxies, w.removable = c.Join.Status(name, w.service), c.RemoveRolledBack
 			plans[i] = decide(w, host, time.Now())
+			targets[w.service] = plans[i].target
 			if maps.Copy(endpoints, plans[i].endpoints); plans[i].request != nil {
 				requests[w.key()] = plans[i].request
 			}
@@ -130,6 +139,7 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 			}
 		}
 		c.index.SetGated(name, endpoints)
+		c.Join.SetTargets(name, targets)
 		writes.Go(func() {
 			if err := c.apply(ctx, configMaps[name], all, plans); err != nil {
 				failures <- "namespace " + name + ": " + err.Error()

@@ -3,7 +3,6 @@ package canary
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -12,25 +11,30 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"github.com/dodona-project/dodona/cmd/dona-kube/internal/discovery"
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Values in the ConfigMap, whose keys are the names of ReplicaSets. The chart's admission
-// policy reads recordStable.
+// policies read recordStable and recordRejected.
 const (
 	recordStable   = "stable"
 	recordHeld     = "held"
 	recordRejected = "rejected: " // followed by the reason
+
+	// Values under a noteKey, for the current ReplicaSet.
+	noteReleased    = "released after a rollback"
+	noteUnavailable = "held with maxUnavailable " // followed by a percentage that rounded down to 0
 )
 
+// noteKey cannot be the name of a ReplicaSet.
+func noteKey(r metav1.Object) string { return "note_" + string(r.GetUID()) }
+
 const (
-	deadlineExceeded = "ProgressDeadlineExceeded" // the only reason that kubectl and Helm treat as a failure
-	rolledBack       = "Dodona rolled back "
-	notAutomatic     = "its service has no automatic rollouts; set rollout.auto with dona apply"
+	notAutomatic  = "its service has no automatic rollouts; set rollout.auto with dona apply"
+	stableDeleted = "it was rolled back, but Kubernetes has deleted the stable ReplicaSet; apply a good version, and set revisionHistoryLimit above 0"
 )
 
 // An answer is the host's latest response for a workload.
@@ -40,9 +44,11 @@ type answer struct {
 	err     error
 }
 
-// statusOf ignores the response to an earlier request.
+// statusOf ignores the response to an earlier request. The numbers of pods and proxies may differ.
 func (a answer) statusOf(request *donav1.SyncVariantsRequest) *donav1.VariantStatus {
-	if request == nil || !proto.Equal(a.request, request) {
+	sent := a.request
+	if request == nil || sent.GetService() != request.Service || sent.GetRevision() != request.Revision ||
+		!proto.Equal(sent.Stable, request.Stable) || !proto.Equal(sent.Canary, request.Canary) || !proto.Equal(sent.Control, request.Control) {
 		return nil
 	}
 	return a.status
@@ -50,14 +56,16 @@ func (a answer) statusOf(request *donav1.SyncVariantsRequest) *donav1.VariantSta
 
 // A plan is the desired state of a workload, and the writes that lead to it.
 type plan struct {
-	records   map[string]string
-	event     event // describes the change of records
-	open      []pod
-	scale     []resize
-	condition *appsv1.DeploymentCondition
-	request   *donav1.SyncVariantsRequest
-	endpoints map[string]discovery.GatedPod
-	problem   string
+	records      map[string]string
+	event        event // describes the change of records
+	notices      []notice
+	open, remove []pod
+	target       join.Target
+	scale        []resize
+	condition    *appsv1.DeploymentCondition
+	request      *donav1.SyncVariantsRequest
+	endpoints    map[string]discovery.GatedPod
+	problem      string
 }
 
 type event struct{ kind, reason, message string }
@@ -75,13 +83,12 @@ func decide(w workload, host answer, now time.Time) plan {
 	for _, r := range stable {
 		p.records[r.Name] = recordStable
 	}
-	original, restarted := w.rejectedOriginal()
-	if restarted {
-		p.records[original.Name] = original.record
-	}
 	record, event := w.verdict(stable, host)
 	if record != "" {
 		p.records[current.Name], p.event = record, event
+	}
+	if note := w.note(record, stable); note != "" {
+		p.records[noteKey(current)] = note
 	}
 	switch record {
 	case recordStable:
@@ -89,15 +96,22 @@ func decide(w workload, host answer, now time.Time) plan {
 	case "": // not decided yet
 	default:
 		p.request = w.request(stable[0], &current)
-		if restarted { // the host would start a rollout for the new hash
-			p.request = w.request(stable[0], nil)
-		}
-		if w.settled() {
-			p.scale, p.condition = w.restore(stable), w.progress(record, host.statusOf(p.request), now)
-		}
 	}
 	status := host.statusOf(p.request)
+	if record != recordStable && record != "" && w.settled() {
+		p.scale, p.remove = w.restore(stable), w.rolledBackPods(record, stable, status, now)
+		p.condition, p.notices = w.progress(record, status, now)
+	}
+	if len(p.scale) == 0 {
+		p.scale = w.retryDenied()
+	}
+	if record == recordHeld {
+		p.target = join.Target{Services: w.selectedBy, Running: status.GetRollout().GetTrafficBasisPoints() > 0}
+	}
 	p.problem = w.report(record, stable, status)
+	for _, warning := range w.warnings(record, stable, status) {
+		p.notices, p.problem = append(p.notices, notice{warning, warning.message}), cmp.Or(p.problem, warning.message)
+	}
 	for i, r := range w.replicaSets {
 		isStable, variant := p.records[r.Name] == recordStable, r.variant()
 		if isStable && i > 0 && r.label == "" {
@@ -108,7 +122,7 @@ func decide(w workload, host answer, now time.Time) plan {
 				p.open = append(p.open, pod)
 			}
 			p.endpoints[string(pod.UID)] = discovery.GatedPod{
-				Variant: variant, Healthy: pod.healthy(), Hidden: !isStable && (i > 0 || restarted || status == nil), CrashLoop: !isStable && pod.crashLoop(),
+				Variant: variant, Healthy: pod.healthy(), Hidden: !isStable && (i > 0 || status == nil), CrashLoop: !isStable && pod.crashLoop(),
 				Leaving: !isStable && (!pod.active() || !pod.nodeReady || pod.is(corev1.DisruptionTarget)),
 			}
 		}
@@ -128,17 +142,35 @@ func (w workload) earlierStable() (stable []replicaSet) {
 	return stable
 }
 
-// rejectedOriginal returns the rejected ReplicaSet of which the current one is only a restart.
-func (w workload) rejectedOriginal() (replicaSet, bool) {
-	current := w.replicaSets[0]
-	for _, r := range slices.Backward(w.replicaSets) {
-		same := r.Annotations[fingerprintKey] == current.Annotations[fingerprintKey]
-		if same && strings.HasPrefix(r.record, recordRejected) && r.firstRevision() < current.firstRevision() {
-			return r, true
-		}
-	}
-	return replicaSet{}, false
+// isRetry reports whether the current ReplicaSet is only a restart of one that was never released.
+func (w workload) isRetry() bool {
+	all := w.replicaSets
+	return len(all) > 1 && all[1].gated() && !all[1].stable() && all[1].Annotations[fingerprintKey] == all[0].Annotations[fingerprintKey]
 }
+
+// note returns what else must be remembered about the current ReplicaSet.
+func (w workload) note(record string, stable []replicaSet) string {
+	switch current := w.replicaSets[0]; {
+	case record == recordStable && (current.note == noteReleased || len(stable) == 0 && isRejected(current.record)):
+		return noteReleased
+	case record == recordStable, record == "":
+		return ""
+	case !w.settled():
+		return current.note
+	}
+	return w.strategyNote()
+}
+
+// strategyNote tells a changed maxUnavailable, which releases a held version, from a percentage
+// that exceeds 0 only because the Deployment has grown.
+func (w workload) strategyNote() string {
+	if update := w.Spec.Strategy.RollingUpdate; update != nil && strings.TrimSuffix(update.MaxUnavailable.String(), "%") != "0" {
+		return noteUnavailable + update.MaxUnavailable.String()
+	}
+	return ""
+}
+
+func isRejected(record string) bool { return strings.HasPrefix(record, recordRejected) }
 
 // verdict returns the record of the current ReplicaSet, and the event if that is a change.
 func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
@@ -147,37 +179,37 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 	skip := func(kind, why string) (string, event) {
 		return recordStable, event{kind, "CanarySkipped", name + " rolls out without a canary: " + why}
 	}
-	original, restarted := w.rejectedOriginal()
 	switch {
 	case current.stable(), !current.gated():
 		return recordStable, event{}
 	case !w.settled() && (isNew || len(stable) == 0):
 		return "", event{}
-	case w.settled() && w.unsafeStrategy() != "":
+	case w.settled() && w.unsafeStrategy() != "" && (current.note == "" || current.note != w.strategyNote()):
 		return skip(corev1.EventTypeWarning, w.unsafeStrategy())
-	case restarted && len(stable) > 0:
-		if current.record == original.record {
-			return current.record, event{}
-		}
-		return original.record, event{corev1.EventTypeWarning, "CanaryRolledBack", rolledBack + name + ": it is a restart of " + original.describe()}
+	case len(stable) == 0 && isRejected(current.record):
+		return skip(corev1.EventTypeWarning, stableDeleted)
 	// The next two apply only to a new version: neither is a reason to release a held one.
-	case isNew && w.problem != "":
+	case isNew && !w.isRetry() && w.problem != "":
 		return skip(corev1.EventTypeWarning, w.problem)
-	case len(stable) == 0, isNew && !slices.ContainsFunc(stable, replicaSet.serves):
+	case len(stable) == 0, isNew && !w.isRetry() && !slices.ContainsFunc(stable, replicaSet.serves):
 		return skip(corev1.EventTypeNormal, "no stable pod is running")
 	case current.Annotations[fingerprintKey] == stable[0].Annotations[fingerprintKey]:
 		return skip(corev1.EventTypeNormal, "it is a restart of the stable version")
 	}
-	record, e := recordHeld, event{corev1.EventTypeNormal, "CanaryStarted", name + " is held until its rollout ends; see dona rollout status " + w.service}
-	switch status := host.statusOf(w.request(stable[0], &current)); {
+	record, e := recordHeld, event{corev1.EventTypeNormal, "CanaryStarted", name + " is held until its rollout ends"}
+	request := w.request(stable[0], &current)
+	switch status := host.statusOf(request); {
 	case status.GetState() == donav1.VariantStatus_STATE_UNSPECIFIED, status.State == donav1.VariantStatus_STATE_UNKNOWN && status.Automatic:
 		record = cmp.Or(current.record, recordHeld)
 	case status.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED && status.State == donav1.VariantStatus_STATE_SERVING && status.Automatic:
-		return recordStable, event{corev1.EventTypeNormal, "CanaryPromoted", name + " was promoted"}
+		if request.Control.GetSkip() && status.Rollout.GetStepStartedUnix() == 0 {
+			return skip(corev1.EventTypeNormal, "it is named in "+skipKey)
+		}
+		return recordStable, event{corev1.EventTypeNormal, "CanaryPromoted", name + " was promoted: " + cmp.Or(status.Rollout.GetReason(), status.Reason)}
 	case slices.Contains(failures, status.Outcome):
-		reason := cmp.Or(status.Rollout.GetReason(), status.Reason)
+		reason := sentences(w.withKubectlAdvice(cmp.Or(status.Rollout.GetReason(), status.Reason), status.Rollout), current.startupProblem())
 		record, e = recordRejected+reason, event{corev1.EventTypeWarning, "CanaryRolledBack", rolledBack + name + ": " + reason}
-		if strings.HasPrefix(current.record, recordRejected) {
+		if isRejected(current.record) {
 			record = current.record // the first reason stays
 		}
 	case !status.Automatic:
@@ -206,7 +238,13 @@ func (w workload) request(stable replicaSet, canary *replicaSet) *donav1.SyncVar
 	}
 	if canary != nil {
 		req.Canary = &donav1.SyncedVariant{Name: canary.variant(), Image: canary.Annotations[imageKey]}
+		req.JoinedProxies, req.ScaledToZero = uint32(w.proxies.Joined), w.replicas() == 0
+		if surge, _ := w.limits(); w.replicas() > 0 {
+			pods := int64(min(surge, w.replicas()))
+			req.ShareLimit = uint32(10_000 * pods / (pods + int64(w.replicas())))
+		}
 	}
+	req.Control, _ = w.control(stable, canary) // warnings reports its problems
 	return req
 }
 
@@ -224,71 +262,4 @@ func (w workload) skipNotices(p plan) (notices []*donav1.SyncVariantsRequest) {
 		notices = append(notices, notice)
 	}
 	return notices
-}
-
-// restore keeps the stable pods at full strength during a canary, which Kubernetes does not.
-// It first empties superseded ReplicaSets, or Kubernetes would remove the new stable pods.
-func (w workload) restore(stable []replicaSet) (scale []resize) {
-	if w.Spec.Paused { // Kubernetes would scale them back
-		return nil
-	}
-	missing := ptr.Deref(w.Spec.Replicas, 1)
-	for _, r := range w.replicaSets[1:] {
-		if r.stable() {
-			missing -= r.size()
-		} else if r.size() > 0 {
-			scale = append(scale, resize{r, 0})
-		}
-	}
-	if len(scale) == 0 && missing > 0 {
-		scale = append(scale, resize{stable[0], stable[0].size() + missing})
-	}
-	// After a scale-up from zero, Kubernetes has given all replicas to the canary.
-	surge, err := intstr.GetScaledValueFromIntOrPercent(w.Spec.Strategy.RollingUpdate.MaxSurge, int(ptr.Deref(w.Spec.Replicas, 1)), true)
-	if current := w.replicaSets[0]; err == nil && len(scale) == 0 && missing == 0 && int(current.size()) > surge {
-		scale = append(scale, resize{current, int32(surge)})
-	}
-	return scale
-}
-
-// progress returns the Progressing condition if it has to change: to fail a rolled-back
-// update, or to keep a long canary from exceeding the deadline.
-func (w workload) progress(record string, status *donav1.VariantStatus, now time.Time) *appsv1.DeploymentCondition {
-	deadline := ptr.Deref(w.Spec.ProgressDeadlineSeconds, math.MaxInt32)
-	i := slices.IndexFunc(w.Status.Conditions, func(c appsv1.DeploymentCondition) bool { return c.Type == appsv1.DeploymentProgressing })
-	if i < 0 || deadline == math.MaxInt32 || ptr.Deref(w.Spec.Replicas, 1) == 0 { // Kubernetes would overwrite it
-		return nil
-	}
-	old, next, name := w.Status.Conditions[i], w.Status.Conditions[i], w.replicaSets[0].describe()
-	stale := now.Sub(old.LastUpdateTime.Time) > time.Duration(deadline)*time.Second/3
-	switch reason, rejected := strings.CutPrefix(record, recordRejected); {
-	case rejected && old.Message != rolledBack+name+": "+reason:
-		next.Status, next.Reason, next.Message = corev1.ConditionFalse, deadlineExceeded, rolledBack+name+": "+reason
-	case !rejected && !w.Spec.Paused && status.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT && (stale || old.Status == corev1.ConditionFalse):
-		next.Status, next.Reason, next.Message = corev1.ConditionTrue, "ReplicaSetUpdated", "Dodona is analyzing "+name
-	default:
-		return nil
-	}
-	if next.LastUpdateTime = metav1.NewTime(now); next.Status != old.Status {
-		next.LastTransitionTime = next.LastUpdateTime
-	}
-	return &next
-}
-
-// report returns the workload's alarm, if any.
-func (w workload) report(record string, stable []replicaSet, status *donav1.VariantStatus) string {
-	current := w.replicaSets[0]
-	reason, rejected := strings.CutPrefix(record, recordRejected)
-	switch setting := cmp.Or(w.unsafeStrategy(), w.problem); {
-	case rejected:
-		return fmt.Sprintf("%s was rolled back; revert the template or run kubectl rollout undo --to-revision=%d: %s", current.describe(), stable[0].revision(), reason)
-	case !current.gated():
-	case status.GetState() == donav1.VariantStatus_STATE_QUARANTINED:
-		return current.describe() + " was rolled back after its promotion; revert the template or run kubectl rollout undo"
-	case setting != "":
-		return "updates get no canary: " + setting
-	case status != nil && !status.Automatic:
-		return "updates get no canary: " + notAutomatic
-	}
-	return ""
 }

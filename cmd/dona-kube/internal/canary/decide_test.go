@@ -23,8 +23,9 @@ var now = time.Unix(1_000_000, 0)
 func build(replicaSets string) workload {
 	w := workload{Deployment: new(appsv1.Deployment), service: "web"}
 	w.Spec = appsv1.DeploymentSpec{Replicas: new(int32(2)), ProgressDeadlineSeconds: new(int32(600))}
-	w.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxUnavailable: new(intstr.FromInt32(0))}
-	w.Status.Conditions = []appsv1.DeploymentCondition{{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionTrue, LastUpdateTime: metav1.NewTime(now)}}
+	w.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxUnavailable: new(intstr.FromInt32(0)), MaxSurge: new(intstr.FromInt32(2))}
+	w.Status.Conditions = []appsv1.DeploymentCondition{{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionTrue, LastUpdateTime: metav1.NewTime(now),
+		Message: analyzing + "b (): step 1 of 2 is running"}}
 	spec := corev1.PodSpec{ReadinessGates: []corev1.PodReadinessGate{{ConditionType: gate}}}
 	for i, text := range strings.Fields(replicaSets) {
 		f := strings.Split(text, ":")
@@ -63,7 +64,7 @@ func summarize(p plan) string {
 }
 
 func status(state donav1.VariantStatus_State, outcome donav1.VariantStatus_Outcome) *donav1.VariantStatus {
-	return &donav1.VariantStatus{State: state, Outcome: outcome, Automatic: true, Reason: "errors"}
+	return &donav1.VariantStatus{State: state, Outcome: outcome, Automatic: true, Reason: "errors", Rollout: &donav1.RolloutStatus{Steps: []uint32{5, 20}}}
 }
 
 var (
@@ -76,7 +77,7 @@ func TestDecide(t *testing.T) {
 	const fresh, held, rejected = "a:stable:oo b::c", "a:stable:oo b:held:c", "a:stable:oo b:rejected:c"
 	const skipped = "a=stable b=stable open:b0 CanarySkipped"
 	recreate := func(w *workload) { w.Spec.Strategy.RollingUpdate = nil }
-	leaky := func(w *workload) { w.problem = "a leak" }
+	unbound := func(w *workload) { w.problem = "no Service" }
 	restartOfB := func(w *workload) { w.replicaSets[0].Annotations[fingerprintKey] = "b" }
 	old := func(w *workload) { w.Status.Conditions[0].LastUpdateTime.Time = now.Add(-5 * time.Minute) }
 	reported := func(w *workload) {
@@ -88,29 +89,29 @@ func TestDecide(t *testing.T) {
 		status        *donav1.VariantStatus
 		want, problem string
 	}{
-		"first deploy":        {"a::cs", nil, nil, "a=stable open:a0 open:a1 CanarySkipped", ""},
-		"idle":                {"a:stable:oo", nil, promoted, "a=stable", ""},
-		"replaced stable pod": {"a:stable:os b:held:c", nil, nil, "a=stable b=held open:a1", ""},
-		"new version":         {fresh, nil, nil, "a=stable b=held CanaryStarted", ""},
-		"stale Deployment":    {fresh, func(w *workload) { recreate(w); w.Annotations = nil }, nil, "a=stable", "Recreate"},
-		"running":             {held, nil, running, "a=stable b=held", ""},
-		"long canary":         {held, old, running, "a=stable b=held progressing:True", ""},
-		"long outage":         {held, old, nil, "a=stable b=held", ""},
-		"promotion":           {held, nil, promoted, "a=stable b=stable open:b0 CanaryPromoted", ""},
-		"split weights":       {held, nil, status(donav1.VariantStatus_STATE_SERVING, 0), "a=stable b=held", ""},
-		"earlier promotion":   {held, nil, status(donav1.VariantStatus_STATE_RETIRED, donav1.VariantStatus_OUTCOME_PROMOTED), "a=stable b=held", ""},
-		"rollback":            {held, nil, failed, "a=stable b=rejected progressing:False CanaryRolledBack", "rolled back"},
-		"abort":               {held, nil, status(donav1.VariantStatus_STATE_HELD, donav1.VariantStatus_OUTCOME_ABORTED), "a=stable b=rejected progressing:False CanaryRolledBack", "rolled back"},
-		"reported rollback":   {rejected, reported, failed, "a=stable b=rejected", "rolled back"},
-		"cleared failure":     {rejected, nil, nil, "a=stable b=rejected progressing:False", "rolled back"},
-		"retry":               {rejected, reported, running, "a=stable b=held progressing:True CanaryStarted", ""},
-		"late rollback":       {"a:stable:o b:stable:oc", nil, failed, "a=stable b=stable open:b1", "after its promotion"},
-		"restart":             {fresh, func(w *workload) { w.replicaSets[0].Annotations[fingerprintKey] = "a" }, nil, skipped, ""},
-		"gate removed":        {"a:stable:oo b::", func(w *workload) { w.replicaSets[0].Spec.Template.Spec.ReadinessGates = nil }, nil, "a=stable b=stable", ""},
-		"nothing serves":      {"a:stable: b::c", nil, nil, skipped, ""},
-		"pods not cached":     {fresh, func(w *workload) { w.replicaSets[1].pods, w.replicaSets[1].Status.ReadyReplicas = nil, 2 }, nil, "a=stable b=held CanaryStarted", ""},
-		"deleted pods cached": {fresh, func(w *workload) { w.replicaSets[1].Spec.Replicas = new(int32(0)) }, nil, skipped, ""},
-		"no ConfigMap, leak":  {"a::oo b::c", func(w *workload) { leaky(w); w.unrecorded = true }, nil, "a=stable b=held CanaryStarted", "a leak"},
+		"first deploy":            {"a::cs", nil, nil, "a=stable open:a0 open:a1 CanarySkipped", ""},
+		"idle":                    {"a:stable:oo", nil, promoted, "a=stable", ""},
+		"replaced stable pod":     {"a:stable:os b:held:c", nil, nil, "a=stable b=held open:a1", ""},
+		"new version":             {fresh, nil, nil, "a=stable b=held CanaryStarted", ""},
+		"stale Deployment":        {fresh, func(w *workload) { recreate(w); w.Annotations = nil }, nil, "a=stable", "Recreate"},
+		"running":                 {held, nil, running, "a=stable b=held", ""},
+		"long canary":             {held, old, running, "a=stable b=held progressing:True", ""},
+		"long outage":             {held, old, nil, "a=stable b=held", ""},
+		"promotion":               {held, nil, promoted, "a=stable b=stable open:b0 CanaryPromoted", ""},
+		"split weights":           {held, nil, status(donav1.VariantStatus_STATE_SERVING, 0), "a=stable b=held progressing:True", ""},
+		"earlier promotion":       {held, nil, status(donav1.VariantStatus_STATE_RETIRED, donav1.VariantStatus_OUTCOME_PROMOTED), "a=stable b=held progressing:True", ""},
+		"rollback":                {held, nil, failed, "a=stable b=rejected progressing:False CanaryRolledBack", "rolled back"},
+		"abort":                   {held, nil, status(donav1.VariantStatus_STATE_HELD, donav1.VariantStatus_OUTCOME_ABORTED), "a=stable b=rejected progressing:False CanaryRolledBack", "rolled back"},
+		"reported rollback":       {rejected, reported, failed, "a=stable b=rejected", "rolled back"},
+		"cleared failure":         {rejected, nil, nil, "a=stable b=rejected progressing:False", "rolled back"},
+		"retry":                   {rejected, reported, running, "a=stable b=held progressing:True CanaryStarted", ""},
+		"late rollback":           {"a:stable:o b:stable:oc", nil, failed, "a=stable b=stable open:b1", "after its promotion"},
+		"restart":                 {fresh, func(w *workload) { w.replicaSets[0].Annotations[fingerprintKey] = "a" }, nil, skipped, ""},
+		"gate removed":            {"a:stable:oo b::", func(w *workload) { w.replicaSets[0].Spec.Template.Spec.ReadinessGates = nil }, nil, "a=stable b=stable", ""},
+		"nothing serves":          {"a:stable: b::c", nil, nil, skipped, ""},
+		"pods not cached":         {fresh, func(w *workload) { w.replicaSets[1].pods, w.replicaSets[1].Status.ReadyReplicas = nil, 2 }, nil, "a=stable b=held CanaryStarted", ""},
+		"deleted pods cached":     {fresh, func(w *workload) { w.replicaSets[1].Spec.Replicas = new(int32(0)) }, nil, skipped, ""},
+		"no ConfigMap or Service": {"a::oo b::c", func(w *workload) { unbound(w); w.unrecorded = true }, nil, "a=stable b=held CanaryStarted", "no Service"},
 		"no ConfigMap, unready": {"a::oo b::c", func(w *workload) {
 			for _, p := range w.replicaSets[1].pods {
 				p.Status.Conditions = p.Status.Conditions[:1]
@@ -126,13 +127,14 @@ func TestDecide(t *testing.T) {
 		"finished undo":           {"b:stable: a:stable:oo", func(w *workload) { w.Annotations[historyKey] = "0" }, nil, "a=stable", ""},
 		"promoted after a revert": {"x:: y:: a:stable: b:stable:oo", func(w *workload) { w.Annotations[historyKey], w.replicaSets[1].Annotations[historyKey] = "2", "1" }, nil, "a=stable b=stable", ""},
 		"above maxSurge":          {"a:stable:oo b:held:cc", func(w *workload) { w.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromString("25%")) }, nil, "a=stable b=held scale:b=1", ""},
-		"rejected, restarted":     {"a:stable:oo b:rejected: c::c", restartOfB, running, "a=stable b=rejected c=rejected progressing:False CanaryRolledBack", "--to-revision=1"},
-		"restarted at zero":       {"a:stable: b:rejected: c::cc", restartOfB, nil, "a=stable b=rejected c=rejected scale:a=2 progressing:False CanaryRolledBack", "rolled back"},
-		"restart stays rejected":  {"a:stable:oo b:rejected: c:rejected:c", restartOfB, promoted, "a=stable b=rejected c=rejected progressing:False", "rolled back"},
+		"rejected, restarted":     {"a:stable:oo b:rejected: c::c", restartOfB, running, "a=stable c=held progressing:True CanaryStarted", ""},
+		"restarted at zero":       {"a:stable: b:rejected: c::cc", restartOfB, nil, "a=stable c=held scale:a=2 CanaryStarted", ""},
+		"restart is promoted":     {"a:stable:oo b:: c:held:c", restartOfB, promoted, "a=stable c=stable open:c0 CanaryPromoted", ""},
+		"an exposed canary":       {fresh, func(w *workload) { w.leak = "exposed" }, nil, "a=stable b=held CanaryStarted", "exposed"},
 		"lost records":            {"a::oc b::c", nil, nil, "a=stable b=held open:a1 CanaryStarted", ""},
 		"Recreate":                {held, recreate, nil, skipped, "strategy.type"},
-		"a leak":                  {fresh, leaky, nil, skipped, "a leak"},
-		"a later leak":            {held, leaky, running, "a=stable b=held", "a leak"},
+		"no Service":              {fresh, unbound, nil, skipped, "no Service"},
+		"no Service later":        {held, unbound, running, "a=stable b=held", "no Service"},
 		"not automatic":           {held, nil, &donav1.VariantStatus{State: donav1.VariantStatus_STATE_HELD}, skipped, ""},
 		"idle, not automatic":     {"a:stable:oo", nil, &donav1.VariantStatus{State: donav1.VariantStatus_STATE_SERVING}, "a=stable", "no automatic rollouts"},
 	} {
@@ -181,15 +183,6 @@ func TestEndpoints(t *testing.T) {
 	}
 	if after["a0"].Variant != "b" || after["d1"].Healthy || !after["d1"].CrashLoop {
 		t.Errorf("got %v", after)
-	}
-}
-
-func TestARestartOfARejectedVersionGetsNoTraffic(t *testing.T) {
-	w := build("a:stable:oo b:rejected: c::c")
-	w.replicaSets[0].Annotations[fingerprintKey] = "b"
-	p := decide(w, answer{request: decide(w, answer{}, now).request, status: promoted}, now)
-	if p.request.Canary != nil || p.request.Stable.Name != "a" || !p.endpoints["c0"].Hidden {
-		t.Errorf("got the request %v and the endpoints %v", p.request, p.endpoints)
 	}
 }
 

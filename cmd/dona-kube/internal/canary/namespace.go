@@ -48,15 +48,15 @@ func owner(object metav1.Object) types.UID {
 // workloads joins the caches of a namespace. users lists the Deployments of each Dodona service.
 func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNodes map[string]bool, users map[string][]string) (all []workload) {
 	pods, replicaSets := map[types.UID][]pod{}, map[types.UID][]replicaSet{}
-	for _, p := range items[corev1.Pod](n.pods) {
+	for _, p := range discovery.Items[corev1.Pod](n.pods) {
 		pods[owner(p)] = append(pods[owner(p)], pod{p, readyNodes[p.Spec.NodeName]})
 	}
-	for _, r := range items[appsv1.ReplicaSet](n.replicaSets) {
-		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{r, r.Spec.Template.Labels[c.variantLabel], records.Data[r.Name], pods[r.UID]})
+	for _, r := range discovery.Items[appsv1.ReplicaSet](n.replicaSets) {
+		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{r, r.Spec.Template.Labels[c.variantLabel], records.Data[r.Name], records.Data[noteKey(r)], pods[r.UID]})
 	}
-	services := items[corev1.Service](n.services)
+	services := discovery.Items[corev1.Service](n.services)
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return cmp.Compare(a.Name, b.Name) })
-	for _, d := range items[appsv1.Deployment](n.deployments) {
+	for _, d := range discovery.Items[appsv1.Deployment](n.deployments) {
 		w := workload{Deployment: d, replicaSets: replicaSets[d.UID], unrecorded: records.Name == ""}
 		managed := slices.ContainsFunc(w.replicaSets, func(r replicaSet) bool { return r.gated() || r.record != "" })
 		// Discovery skips the pods of other Deployments, because they have no variant.
@@ -65,8 +65,12 @@ func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNode
 			if !selects(s, d) {
 				continue
 			}
-			w.problem = cmp.Or(w.problem, leak(s))
-			if name := s.Labels[discovery.ServiceLabel]; c.bindings.Has(n.name, name) && !slices.Contains(w.services, name) && published {
+			w.leak = cmp.Or(w.leak, leak(s))
+			name := s.Labels[discovery.ServiceLabel]
+			if !c.bindings.Has(n.name, name) || !published {
+				continue
+			}
+			if w.selectedBy = append(w.selectedBy, s); !slices.Contains(w.services, name) {
 				w.services, users[name] = append(w.services, name), append(users[name], w.key())
 			}
 		}

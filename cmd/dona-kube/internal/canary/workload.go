@@ -9,7 +9,10 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"github.com/dodona-project/dodona/cmd/dona-kube/internal/join"
 )
 
 const (
@@ -27,12 +30,18 @@ type workload struct {
 	services    []string     // all Dodona services that have its pods
 	problem     string       // why a canary would be ineffective
 	unrecorded  bool         // the ConfigMap is missing, so a version without a record may not be new
+
+	selectedBy []*corev1.Service // the Services with the label of one of services
+	leak       string            // how canary pods may get requests that Dodona does not route
+	proxies    join.Status
+	removable  bool // rolled-back pods are not replaced
 }
 
 type replicaSet struct {
 	*appsv1.ReplicaSet
 	label  string // its variant label, which takes the place of the hash
 	record string // its entry in the ConfigMap
+	note   string // likewise, under noteKey
 	pods   []pod
 }
 
@@ -56,10 +65,29 @@ func (w workload) unsafeStrategy() string {
 	if w.Spec.Strategy.RollingUpdate == nil {
 		return "strategy.type is Recreate; use RollingUpdate with maxUnavailable: 0"
 	}
-	if n := w.Spec.Strategy.RollingUpdate.MaxUnavailable.String(); n != "0" && n != "0%" {
-		return "strategy.rollingUpdate.maxUnavailable is " + n + "; set it to 0"
+	if _, unavailable := w.limits(); unavailable > 0 {
+		return "strategy.rollingUpdate.maxUnavailable is " + w.Spec.Strategy.RollingUpdate.MaxUnavailable.String() + "; set it to 0"
 	}
 	return ""
+}
+
+func (w workload) replicas() int32 { return ptr.Deref(w.Spec.Replicas, 1) }
+
+// limits resolves maxSurge and maxUnavailable as Kubernetes does. Both are 0 with Recreate.
+func (w workload) limits() (surge, unavailable int32) {
+	update := w.Spec.Strategy.RollingUpdate
+	if update == nil {
+		return 0, 0
+	}
+	resolve := func(limit *intstr.IntOrString, roundUp bool) int32 {
+		n, _ := intstr.GetScaledValueFromIntOrPercent(limit, int(max(w.replicas(), 1)), roundUp) // the API server has validated it
+		return int32(n)
+	}
+	surge, unavailable = resolve(update.MaxSurge, true), resolve(update.MaxUnavailable, false)
+	if surge == 0 {
+		unavailable = max(unavailable, 1)
+	}
+	return surge, unavailable
 }
 
 func selects(s *corev1.Service, d *appsv1.Deployment) bool {
@@ -130,4 +158,38 @@ func (p pod) healthy() bool {
 // crashLoop tolerates one restart, as a rollout does by default.
 func (p pod) crashLoop() bool {
 	return slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.RestartCount > 1 && !c.Ready })
+}
+
+// creationFailure returns why the ReplicaSet cannot create pods, such as a quota.
+func (r replicaSet) creationFailure() string {
+	for _, c := range r.Status.Conditions {
+		if c.Type == appsv1.ReplicaSetReplicaFailure && c.Status == corev1.ConditionTrue {
+			return c.Message
+		}
+	}
+	return ""
+}
+
+// startupProblem returns what Kubernetes knows about why the pods do not run.
+func (r replicaSet) startupProblem() string {
+	var problems []string
+	if failure := r.creationFailure(); failure != "" && !strings.Contains(failure, rolledBack) {
+		problems = append(problems, "FailedCreate: "+failure)
+	}
+	for _, p := range r.pods {
+		for _, c := range p.Status.Conditions {
+			if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
+				problems = append(problems, c.Reason+": "+c.Message)
+			}
+		}
+		for _, c := range p.Status.ContainerStatuses {
+			if w := c.State.Waiting; w != nil && w.Reason != "ContainerCreating" && w.Reason != "PodInitializing" {
+				problems = append(problems, w.Reason+": "+w.Message)
+			}
+		}
+	}
+	if len(problems) == 0 {
+		return ""
+	}
+	return clip(slices.Min(problems)) // the order of the pods varies
 }

@@ -2,6 +2,7 @@ package discovery
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -39,4 +40,15 @@ func (b Bindings) Namespaces() (names []string) {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// All yields each namespace and service.
+func (b Bindings) All() iter.Seq2[string, string] {
+	return func(yield func(namespace, service string) bool) {
+		for bound := range b {
+			if !yield(bound.namespace, bound.service) {
+				return
+			}
+		}
+	}
 }

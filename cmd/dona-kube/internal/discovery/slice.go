@@ -15,7 +15,7 @@ import (
 // Labels of a Service, which Kubernetes copies to its EndpointSlices.
 const (
 	ServiceLabel = "dodona/service"
-	portLabel    = "dodona/port"
+	PortLabel    = "dodona/port"
 )
 
 // slice is the relevant part of an EndpointSlice.
@@ -75,7 +75,7 @@ func readSlice(s *discoveryv1.EndpointSlice, bindings Bindings) slice {
 }
 
 func selectPort(s *discoveryv1.EndpointSlice) (uint16, error) {
-	want := s.Labels[portLabel]
+	want := s.Labels[PortLabel]
 	var selected uint16
 	for _, p := range s.Ports {
 		if p.Port == nil || ptr.Deref(p.Protocol, corev1.ProtocolTCP) != corev1.ProtocolTCP {
@@ -85,7 +85,7 @@ func selectPort(s *discoveryv1.EndpointSlice) (uint16, error) {
 			continue
 		}
 		if selected != 0 && selected != uint16(*p.Port) {
-			return 0, errors.New("it has several TCP ports; name one in the label " + portLabel)
+			return 0, errors.New("it has several TCP ports; name one in the label " + PortLabel)
 		}
 		selected = uint16(*p.Port)
 	}

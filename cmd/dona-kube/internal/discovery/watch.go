@@ -131,3 +131,11 @@ func handler[T any](x *Index, changed func(from, to *T)) cache.ResourceEventHand
 		DeleteFunc: func(old any) { update(old, nil) },
 	}
 }
+
+// Items lists the objects in an informer's cache.
+func Items[T any](informer cache.SharedInformer) (all []*T) {
+	for _, item := range informer.GetStore().List() {
+		all = append(all, item.(*T))
+	}
+	return all
+}

@@ -29,14 +29,18 @@ import (
 // enableCanaries binds a service of the same name to each namespace. It leaves out the
 // admission policy, so that every stable pod depends on the controller.
 func (r *release) enableCanaries(namespaces ...string) {
-	values := "controller: {canary: {enabled: true, admissionPolicy: false}}\nservices:\n"
+	r.bind("--set controller.canary.admissionPolicy=false", namespaces...)
+}
+
+func (r *release) bind(helmFlags string, namespaces ...string) {
+	values := "services:\n"
 	for _, name := range namespaces {
 		r.create("namespaces", "metadata: {name: "+name+"}")
 		r.create("namespaces/"+name+"/serviceaccounts", "metadata: {name: default}")
 		values += fmt.Sprintf("  %[1]s: {namespace: %[1]s}\n", name)
 	}
 	r.write("canary.yaml", values)
-	r.helm("upgrade", "-f values.yaml -f canary.yaml")
+	r.helm("upgrade", "-f values.yaml -f canary.yaml "+helmFlags)
 	for !slices.Contains(r.controllerPod.Spec.Containers[0].Args, "--canary") {
 		r.controllerPod = r.component("controller")
 	}
@@ -52,6 +56,7 @@ func (c *cluster) setNode(name string, ready corev1.ConditionStatus) {
 type fakeKubelet struct {
 	client *rest.RESTClient
 	pods   cache.Store
+	tags   sync.Map // of the image, by pod IP
 
 	mu     sync.Mutex
 	lastIP netip.Addr
@@ -127,6 +132,7 @@ func (k *fakeKubelet) observe(p *corev1.Pod) string {
 	if !k.ips[p.UID].IsValid() {
 		k.lastIP = k.lastIP.Next()
 		k.ips[p.UID] = k.lastIP
+		k.tags.Store(k.lastIP.String(), tagOf(p))
 	}
 	status := map[bool]string{true: "True", false: "False"}
 	return fmt.Sprintf(`{"metadata": {"resourceVersion": %[7]q}, "status": {"phase": "Running", "podIP": %[1]q, "startTime": %[2]q,
@@ -334,7 +340,7 @@ func (a app) awaitAlarm(text string) {
 	})
 }
 
-// awaitEvents waits for the reasons of the controller's Events, in alphabetical order.
+// awaitEvents waits for the reasons of the controller's Events other than progress, in alphabetical order.
 func (a app) awaitEvents(want string) {
 	a.Helper()
 	a.await("the Events "+want, func() (bool, any) {
@@ -342,7 +348,9 @@ func (a app) awaitEvents(want string) {
 		a.api(http.MethodGet, "namespaces/"+a.name+"/events?fieldSelector=source=dona-kube", "", &list)
 		var reasons []string
 		for _, e := range list.Items {
-			reasons = append(reasons, strings.TrimPrefix(e.Reason, "Canary"))
+			if e.Reason != "CanaryProgressing" && e.Reason != "CanaryWaiting" {
+				reasons = append(reasons, strings.TrimPrefix(e.Reason, "Canary"))
+			}
 		}
 		slices.Sort(reasons)
 		return strings.Join(reasons, " ") == want, reasons
@@ -402,7 +410,7 @@ func (c *cluster) awaitNoWrites(replicas int) {
 			case verb == "LIST" && resource == "nodes":
 				probes += n
 			case verb == "LIST", verb == "GET", verb == "WATCH":
-			case code == "403", slices.Contains(strings.Fields("pods deployments replicasets configmaps events"), resource):
+			case code == "403", slices.Contains(strings.Fields("pods deployments replicasets configmaps events endpointslices"), resource):
 				writes += n
 			}
 		}

@@ -109,20 +109,7 @@ func TestOneDeployment(t *testing.T) {
 		r.awaitOK(fmt.Sprint("http://127.0.0.1:", port, path))
 		return p
 	}
-	stage := func(title string, steps map[string]func(app)) {
-		var running sync.WaitGroup
-		slots := make(chan struct{}, 10) // more would only slow each other down
-		for name, step := range steps {
-			slots <- struct{}{}
-			running.Go(func() {
-				defer func() { <-slots }()
-				t.Run(title+"/"+name, func(t *testing.T) { step(root.in(t, name)) })
-			})
-		}
-		if running.Wait(); t.Failed() {
-			t.FailNow()
-		}
-	}
+	stage := func(title string, steps map[string]func(app)) { root.stage(t, title, steps) }
 	before, meanwhile, after := maps.Clone(rows), map[string]func(app){}, map[string]func(app){}
 	for name, p := range phases {
 		before[name], meanwhile[name], after[name] = p.before, p.meanwhile, p.after
@@ -166,4 +153,20 @@ func TestOneDeployment(t *testing.T) {
 		"down-failed": func(a app) { a.awaitComplete("v1"); a.awaitAlarm("") },
 		"down-idle":   func(a app) { a.awaitComplete("v2") },
 	})
+}
+
+// stage runs steps concurrently, each in the namespace of its name.
+func (a app) stage(t *testing.T, title string, steps map[string]func(app)) {
+	var running sync.WaitGroup
+	slots := make(chan struct{}, 10) // more would only slow each other down
+	for name, step := range steps {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(title+"/"+name, func(t *testing.T) { step(a.in(t, name)) })
+		})
+	}
+	if running.Wait(); t.Failed() {
+		t.FailNow()
+	}
 }

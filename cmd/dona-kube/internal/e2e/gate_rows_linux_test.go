@@ -77,9 +77,11 @@ var rows = map[string]func(app){
 		a.scale(0)
 		a.awaitPods("")
 		a.run(a.kubectl("rollout restart deployment/web"))
-		a.awaitEvents("RolledBack RolledBack Skipped Started")
+		a.awaitEvents("RolledBack Skipped Started Started")
 		a.scale(4)
 		a.awaitPods("v1 4/4, v2 0/1")
+		a.awaitCanary("v2")
+		a.rollBack()
 		a.awaitAlarm("--to-revision=1")
 		a.run(a.kubectl("rollout undo deployment/web --to-revision=1"))
 		a.awaitComplete("v1")
@@ -127,8 +129,34 @@ var rows = map[string]func(app){
 	},
 	"leak": func(a app) {
 		a.create("namespaces/leak/services", "{metadata: {name: peers}, spec: {selector: {app: web}, clusterIP: None, publishNotReadyAddresses: true}}")
-		a.deploy()
-		a.expectPlainUpdate("Service peers has publishNotReadyAddresses")
+		a.startCanary()
+		a.awaitAlarm("Service peers has publishNotReadyAddresses")
+		a.awaitEvents("Exposed Skipped Started")
+	},
+	"small": func(a app) { // the default maxUnavailable rounds down to 0
+		a.startCanary(strategy, "{}", "replicas: 4", "replicas: 2")
+		a.rollBack()
+		a.awaitFailure("requested by the test")
+		a.scale(8)
+		a.awaitPods(`v1 6/6, v2 0/\d`)
+		a.awaitEvents("RolledBack Skipped Started")
+	},
+	"no-history": func(a app) {
+		a.startCanary("replicas: 4", "replicas: 4\n  revisionHistoryLimit: 0")
+		a.rollBack()
+		a.awaitFailure("requested by the test")
+		a.scale(0)
+		a.awaitAlarm("revisionHistoryLimit")
+		a.scale(2)
+		a.awaitComplete("v2")
+		a.awaitAlarm("revisionHistoryLimit")
+	},
+	"protected": func(a app) {
+		a.startCanary()
+		a.annotate("dodona/approve=app:v2", "dodona/skip-canary=app:v2")
+		a.awaitEvent("dodona/approve: it would override an approval")
+		a.awaitEvent("dodona/skip-canary: it would override an approval")
+		a.awaitCanary("v2")
 	},
 	"worker": func(a app) { // discovery skips its pods
 		a.create(a.deployments(), fmt.Sprintf(secondDeployment, "app: web"))

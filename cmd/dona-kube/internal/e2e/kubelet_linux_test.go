@@ -1,16 +1,13 @@
 package e2e
 
 import (
-	"context"
-	"fmt"
-	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // TestKubelet follows the guide on a real node, with the packaged chart and image.
@@ -32,20 +29,13 @@ func TestKubelet(t *testing.T) {
 	c.awaitOK(proxy)
 	c.awaitOK(service)
 
-	// during sends requests to both addresses while a step runs, and checks their responses.
-	during := func(step, viaProxy, viaService string, run func()) {
+	// during sends requests to the Service's own address while a step runs, and checks their responses.
+	during := func(step string, perSecond float64, responses string, run func()) {
 		t.Helper()
-		begin, stopProxy, stopService := time.Now(), c.countResponses(proxy), c.countResponses(service)
-		defer func() {
-			got := []map[string]int{stopProxy(), stopService()}
-			t.Logf("%s: %.0f s; proxy %v; Service %v", step, time.Since(begin).Seconds(), got[0], got[1])
-			for i, want := range []string{viaProxy, viaService} {
-				if responses := strings.Join(slices.Sorted(maps.Keys(got[i])), " "); responses != want {
-					t.Errorf("%s: got the responses %q, want %q", step, responses, want)
-				}
-			}
-		}()
+		begin, requests := time.Now(), c.send(perSecond, service)
 		run()
+		t.Logf("%s: %.0f s", step, time.Since(begin).Seconds())
+		c.expectResponses(requests, responses)
 	}
 	awaitPods := func(n int, version string) {
 		t.Helper()
@@ -57,35 +47,60 @@ func TestKubelet(t *testing.T) {
 		})
 	}
 
-	during("good version", "200:1 200:2", "200:1 200:2", func() {
+	during("good version", 5, "200:1 200:2", func() {
 		c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":2")
 		c.run(status)
 		awaitPods(4, "2")
 		c.awaitOutput("kubectl -n shop describe deployment checkout", "CanaryPromoted")
 	})
-	during("bad version", "200:2 500:bad", "200:2", func() {
-		c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":bad")
-		out, err := c.command(strings.Fields(status)...).CombinedOutput()
-		if err == nil || !strings.Contains(string(out), "exceeded its progress deadline") {
-			t.Errorf("%s: %v\n%s", status, err, out)
-		}
-		c.awaitOutput("kubectl -n shop describe deployment checkout", "CanaryRolledBack")
+	for _, bad := range []struct{ version, response string }{{"500", "500:500"}, {"404", "404:404"}, {"hang", "timeout"}} {
+		during("version "+bad.version, 50, "200:2 "+bad.response, func() {
+			c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":" + bad.version)
+			out, err := c.command(strings.Fields(status)...).CombinedOutput()
+			if err == nil || !strings.Contains(string(out), "exceeded its progress deadline") {
+				t.Errorf("%s: %v\n%s", status, err, out)
+			}
+			c.awaitOutput("kubectl -n shop get events --field-selector reason=CanaryRolledBack", ":"+bad.version+")")
+			awaitPods(4, "2")
+			c.run("kubectl -n shop rollout undo deployment/checkout")
+			c.awaitOutput(status, "successfully")
+		})
+	}
+	startLongCanary := func() {
+		c.run(`kubectl -n shop annotate --overwrite deployment/checkout dodona/rollout={"step":"1h"}`)
+		c.run("kubectl -n shop set env deployment/checkout VERSION=3")
+		c.awaitJoined("shop", 2)
+	}
+	during("proxy restart", 100, "200:2 200:3", func() {
+		startLongCanary()
+		old := c.run("kubectl -n dodona get pods -o name -l app.kubernetes.io/component=proxy")
+		c.run("kubectl -n dodona rollout restart deployment/dodona-proxy")
+		c.run("kubectl -n dodona wait --for delete --timeout 5m " + old)
+		c.awaitJoined("shop", 2)
 	})
-	during("undo", "200:2", "200:2", func() {
-		c.run("kubectl -n shop rollout undo deployment/checkout")
-		awaitPods(4, "2")
-		c.run(status)
-	})
+	ofProxies, ofPods := c.lossFromKills("dodona", "app.kubernetes.io/component=proxy", service), c.lossFromKills("shop", "app=checkout", service)
+	if t.Logf("requests lost in four kills: proxies %d, application pods %d", ofProxies, ofPods); ofProxies > ofPods {
+		t.Error("killing a proxy loses more requests than killing an application pod")
+	}
+	c.run("kubectl -n shop rollout undo deployment/checkout")
+	awaitPods(4, "2")
+	c.awaitJoined("shop", 0)
 	t.Log(c.run("kubectl -n shop get events --field-selector involvedObject.kind=Deployment"))
 
-	during("scaling without Dodona", "200:2", "200:2", func() {
+	during("scaling without Dodona", 50, "200:2", func() {
+		defer c.expectResponses(c.send(50, proxy), "200:2")
 		c.run("kubectl -n dodona scale deployment/dodona-controller statefulset/dodona-host --replicas 0")
 		c.awaitOutput("kubectl -n dodona get pods -l app.kubernetes.io/component!=proxy", "No resources")
 		c.run("kubectl -n shop scale deployment/checkout --replicas 5")
 		awaitPods(5, "2")
 	})
-	c.run("helm uninstall dodona -n dodona --wait --timeout 10m")
-	c.run(status)
+	c.run("kubectl -n dodona scale deployment/dodona-controller statefulset/dodona-host --replicas 1")
+	during("uninstall during a canary", 50, "200:2 200:3", func() {
+		startLongCanary()
+		c.run("helm uninstall dodona -n dodona --wait --timeout 10m")
+		c.awaitJoined("shop", 0)
+		c.run(status)
+	})
 	c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":1")
 	c.run(status)
 	awaitPods(5, "1")
@@ -94,28 +109,28 @@ func TestKubelet(t *testing.T) {
 	}
 }
 
-// countResponses sends requests on new connections, and counts them by STATUS:BODY or error.
-func (c *cluster) countResponses(url string) (stop func() map[string]int) {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
-	get := func() string {
-		resp, err := client.Get(url)
-		if err != nil {
-			return err.Error()
-		}
-		defer func() { _ = resp.Body.Close() }()
-		body, err := io.ReadAll(resp.Body)
-		if err != nil {
-			return err.Error()
-		}
-		return fmt.Sprintf("%d:%s", resp.StatusCode, body)
+// lossFromKills kills the process of a ready pod four times, and counts the failed requests.
+func (c *cluster) lossFromKills(namespace, selector, url string) (lost int) {
+	var pods corev1.PodList
+	c.api(http.MethodGet, "namespaces/"+namespace+"/pods?labelSelector="+selector, "", &pods)
+	ready := slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return !podIs(&p, corev1.PodReady) })
+	requests := c.send(100, url)
+	for i := range 4 {
+		p := &ready[i%len(ready)]
+		killed := p.Status.ContainerStatuses[0].ContainerID
+		time.Sleep(3 * time.Second) // for kube-proxy to use every endpoint again
+		c.run("ctr -n k8s.io tasks kill --signal SIGKILL " + strings.TrimPrefix(killed, "containerd://"))
+		c.await("the restart", func() (bool, any) {
+			c.api(http.MethodGet, podPath(p), "", p)
+			return podIs(p, corev1.PodReady) && p.Status.ContainerStatuses[0].ContainerID != killed, p.Status
+		})
+		c.awaitJoined("shop", 2)
 	}
-	counts := map[string]int{}
-	ctx, cancel := context.WithCancel(c.Context())
-	var sender sync.WaitGroup
-	sender.Go(func() {
-		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-			counts[get()]++
+	requests.stop()
+	for response, n := range requests.counts {
+		if !strings.HasPrefix(response, "200:") {
+			lost += n
 		}
-	})
-	return func() map[string]int { cancel(); sender.Wait(); return counts }
+	}
+	return lost
 }

@@ -73,7 +73,9 @@ func (s *sandbox) guideManifests() (manifests []string) {
 	text, err := os.ReadFile(repository + "/docs/kubernetes.md")
 	s.check(err)
 	for _, example := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllSubmatch(text, -1) {
-		manifests = append(manifests, string(example[1]))
+		if text := string(example[1]); !strings.Contains(text, "HTTPRoute") { // which requires CRDs
+			manifests = append(manifests, text)
+		}
 	}
 	return manifests
 }

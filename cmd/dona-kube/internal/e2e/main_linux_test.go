@@ -67,6 +67,7 @@ func rerunIsolated() error {
 	for _, cmd := range []*exec.Cmd{
 		exec.Command("go", "-C", repository, "build", "-ldflags=-s -w", "-o", dir, "./cmd/dona", "./cmd/dona-host"),
 		exec.Command("go", "build", "-ldflags=-s -w", "-o", dir, "../.."),
+		exec.Command("go", "-C", dir, "mod", "download", gatewayAPI),
 		exec.Command("unshare", append(unshareFlags, os.Args...)...),
 	} {
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "E2E_PROGRAMS="+dir), os.Stdout, os.Stderr

@@ -101,7 +101,7 @@ cni = {bin_dir = %q, conf_dir = %q}`, appImage, cniDir, c.path("cni")))
 	c.start("containerd", "containerd", "--config", "containerd.toml")
 	c.awaitOutput("ctr version", "Server:")
 	c.run("ctr -n k8s.io images import " + c.artifact("dodona_*_image.tar"))
-	for _, version := range []string{"pause", "1", "2", "bad"} {
+	for _, version := range []string{"pause", "1", "2", "500", "404", "hang"} {
 		c.importApp(version)
 	}
 }

@@ -35,7 +35,7 @@ func (s *sandbox) guide(key string) string {
 	s.check(err)
 	reference, err := os.ReadFile(repository + "/docs/kubernetes-reference.md")
 	s.check(err)
-	example := regexp.MustCompile("(?s)```yaml\n(" + key + ":.*?)```").FindSubmatch(append(text, reference...))
+	example := regexp.MustCompile("(?s)```yaml\n(" + key + "[:/].*?)```").FindSubmatch(append(text, reference...))
 	if example == nil {
 		s.Fatalf("the guide has no example that starts with %s", key)
 	}
@@ -47,7 +47,7 @@ func install(t testing.TB, redis bool) *release {
 	r := &release{cluster: newCluster(newSandbox(t))}
 	r.check(os.CopyFS(r.path("chart"), os.DirFS(repository+"/examples/deploy/helm/dodona")))
 	r.write("values.yaml", r.guide("services"))
-	flags := "-f values.yaml --set controller.canary.enabled=false"
+	flags := "-f values.yaml --set controller.canary.enabled=false,proxy.args={--service=checkout}"
 	if redis {
 		r.start("redis", strings.Fields("redis-server --bind 127.0.0.1 --appendonly yes --appendfsync always")...)
 		flags += " --set host.replicas=2,redis.url=redis://127.0.0.1:6379"

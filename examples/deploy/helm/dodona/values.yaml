@@ -13,8 +13,9 @@ environment: prod
 clusterDomain: cluster.local
 
 # The services to discover, each bound to one existing namespace. With serviceAccount, that
-# account's pods can obtain the service's identity.
-#   checkout: {namespace: shop, serviceAccount: checkout}
+# account's pods can obtain the service's identity. With join, the proxies become endpoints of
+# its Service while a canary runs; that requires controller.canary and proxy.
+#   checkout: {namespace: shop, serviceAccount: checkout, join: true}
 services: {}
 # Other identities:
 #   - {namespace: shop, service_account: web, identity: svc/web}
@@ -81,6 +82,10 @@ controller:
     # Lets stable pods become ready while no controller runs. It is installed only if the
     # cluster serves MutatingAdmissionPolicy; pass --api-versions to helm template.
     admissionPolicy: true
+    # Deletes the pods of a rolled-back canary, if the cluster serves ValidatingAdmissionPolicy.
+    # By default it is on, unless admissionPolicy is false or the release already runs canaries
+    # without it.
+    #   removeRolledBack: true
   resources:
     requests: {cpu: 50m, memory: 128Mi}
 

@@ -21,6 +21,29 @@
 {{- end }}
 {{- end }}
 
+{{/* The space-separated services whose Services the proxies join. */}}
+{{- define "dodona.joined" -}}
+{{- if include "dodona.canary" . }}
+{{- range $service, $_ := .Values.services }}
+{{- if .join }}
+{{- if not $.Values.proxy.enabled }}{{ fail (print "services." $service ".join requires proxy.enabled") }}{{ end }}
+{{- print $service " " }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Is empty unless the pods of rolled-back canaries are removed. An upgrade keeps the earlier choice. */}}
+{{- define "dodona.removeRolledBack" -}}
+{{- if and (include "dodona.canary" .) (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy") }}
+{{- $default := dig "admissionPolicy" true .Values.controller.canary }}
+{{- range lookup "apps/v1" "Deployment" .Release.Namespace (print (include "dodona.name" .) "-controller") | dig "spec" "template" "spec" "containers" list }}
+{{- if and (has "--canary" .args) (not (has "--remove-rolled-back" .args)) }}{{ $default = false }}{{ end }}
+{{- end }}
+{{- if dig "removeRolledBack" $default .Values.controller.canary }}true{{ end }}
+{{- end }}
+{{- end }}
+
 {{/* Takes (list $ COMPONENT NAMESPACE ANNOTATIONS). Binds a Role to the component's account, and ends in its rules. */}}
 {{- define "dodona.role" -}}
 {{- $root := first . }}

@@ -1,5 +1,17 @@
 {{- $namespaces := include "dodona.canaryNamespaces" . | splitList " " | compact }}
-{{- range $namespaces }}
+{{- $joined := include "dodona.joined" . | splitList " " | compact }}
+{{- $remove := include "dodona.removeRolledBack" . }}
+{{- range $joined }}
+---
+# Owns the proxies' EndpointSlices, so that Kubernetes deletes them with it.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: dodona-join-{{ . }}
+  namespace: {{ quote (get $.Values.services .).namespace }}
+  labels: {{- include "dodona.labels" (list $ "controller") | nindent 4 }}
+{{- end }}
+{{- range $namespace := $namespaces }}
 ---
 # The controller records here which ReplicaSets are stable. Upgrades keep its entries.
 apiVersion: v1
@@ -16,6 +28,17 @@ metadata:
   - {apiGroups: [""], resources: [events], verbs: [create]}
   - {apiGroups: [apps], resources: [deployments, replicasets], verbs: [list, watch]}
   - {apiGroups: [apps], resources: [deployments/status, replicasets/scale], verbs: [patch]}
+  {{- if $remove }}
+  - {apiGroups: [""], resources: [pods], verbs: [delete]}
+  {{- end }}
+  {{- $owners := list }}
+  {{- range $joined }}
+  {{- if eq (get $.Values.services .).namespace $namespace }}{{ $owners = append $owners (print "dodona-join-" .) }}{{ end }}
+  {{- end }}
+  {{- with $owners }}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: {{ toJson . }}, verbs: [get]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create, delete]}
+  {{- end }}
 {{- end }}
 
 {{- with $version := and $namespaces (include "dodona.policyVersion" .) }}

@@ -37,6 +37,15 @@ spec:
             {{- if $canary }}
             - --canary
             {{- end }}
+            {{- if include "dodona.removeRolledBack" . }}
+            - --remove-rolled-back
+            {{- end }}
+            {{- with include "dodona.joined" . | splitList " " | compact }}
+            - --proxy-pods={{ $.Release.Namespace }}/app.kubernetes.io/name=dodona,app.kubernetes.io/instance={{ $.Release.Name }},app.kubernetes.io/component=proxy
+            {{- range . }}
+            - --join={{ (get $.Values.services .).namespace }}/{{ . }}
+            {{- end }}
+            {{- end }}
             - {{ print "--variant-label=" .Values.controller.variantLabel | quote }}
             {{- range $service, $_ := .Values.services }}
             - --bind={{ .namespace }}/{{ $service }}

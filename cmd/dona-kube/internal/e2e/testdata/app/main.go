@@ -1,5 +1,5 @@
 // Command app is the application of TestKubelet, and its pause container. It responds
-// with $VERSION. The version "bad" fails every request except its readiness probe.
+// with $VERSION. The versions 500, 404 and hang fail every request except the readiness probe.
 package main
 
 import (
@@ -15,9 +15,14 @@ func main() {
 		address = "127.0.0.1:0"
 	}
 	http.HandleFunc("/healthz", func(http.ResponseWriter, *http.Request) {})
-	http.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		if version == "bad" {
+	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		switch version {
+		case "500":
 			w.WriteHeader(http.StatusInternalServerError)
+		case "404":
+			w.WriteHeader(http.StatusNotFound)
+		case "hang":
+			<-r.Context().Done()
 		}
 		_, _ = fmt.Fprint(w, version)
 	})

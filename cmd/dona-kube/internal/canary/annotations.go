@@ -1,0 +1,153 @@
+package canary
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// Annotations of a Deployment. Those that decide a release name its version, so that one that is
+// left in a manifest has no effect on the next release.
+const (
+	annotationPrefix = "dodona/"
+
+	settingsKey = annotationPrefix + "rollout"     // YAML
+	approveKey  = annotationPrefix + "approve"     // VERSION or VERSION=STEP
+	acceptKey   = annotationPrefix + "accept"      // VERSION=DIFFERENCE,...
+	skipKey     = annotationPrefix + "skip-canary" // VERSION
+
+	maxAnnotationBytes = limits.ReasonLen
+)
+
+// keyOfField maps the fields of CanaryControl to their annotations.
+var keyOfField = map[string]string{"settings": settingsKey, "approve": approveKey, "accept": acceptKey, "skip": skipKey}
+
+// control reads the annotations, and returns their problems by key. canary may be nil.
+func (w workload) control(stable replicaSet, canary *replicaSet) (*donav1.CanaryControl, map[string]string) {
+	control, problems := new(donav1.CanaryControl), map[string]string{}
+	for key, value := range w.Annotations {
+		var err error
+		switch key {
+		case settingsKey: // the host must reject them if they are too long, so that no rollout starts
+			if strings.TrimSpace(value) != "" {
+				control.Settings = strings.ToValidUTF8(value[:min(len(value), 2*maxAnnotationBytes)], "")
+			}
+		case approveKey, acceptKey, skipKey:
+			var decision *donav1.CanaryControl
+			version, argument, _ := strings.Cut(value, "=")
+			version = strings.TrimSpace(version)
+			decision, err = parseDecision(key, strings.TrimSpace(argument))
+			switch {
+			case strings.TrimSpace(value) == "": // as a chart renders an unset value
+				err = nil
+			case err != nil, canary == nil:
+			case canary.isNamed(version) && !stable.isNamed(version):
+				proto.Merge(control, decision)
+			case !slices.ContainsFunc(w.replicaSets[1:], func(r replicaSet) bool { return r.isNamed(version) }):
+				err = fmt.Errorf("%s is not a version of this Deployment; the canary is %s", limits.Quote(version), canary.describe())
+			}
+		default:
+			if strings.HasPrefix(key, annotationPrefix) {
+				err = errors.New("unknown annotation; use " + strings.Join(slices.Sorted(maps.Values(keyOfField)), ", "))
+			}
+		}
+		if err != nil {
+			problems[key] = err.Error()
+		}
+	}
+	if proto.Size(control) == 0 {
+		return nil, problems
+	}
+	return control, problems
+}
+
+// parseDecision reads what follows the version in an annotation.
+func parseDecision(key, argument string) (*donav1.CanaryControl, error) {
+	switch {
+	case len(argument) > maxAnnotationBytes:
+		return nil, fmt.Errorf("must be at most %d bytes", maxAnnotationBytes)
+	case key == skipKey && argument != "":
+		return nil, errors.New("must be only a version")
+	case key == skipKey:
+		return &donav1.CanaryControl{Skip: true}, nil
+	case key == approveKey:
+		step, err := strconv.ParseUint(cmp.Or(argument, strconv.Itoa(limits.RolloutSteps)), 10, 32)
+		if err != nil || step == 0 {
+			return nil, errors.New("must be VERSION or VERSION=STEP, with a step number from 1")
+		}
+		return &donav1.CanaryControl{Approve: uint32(step)}, nil
+	}
+	decision := new(donav1.CanaryControl)
+	for text := range strings.FieldsFuncSeq(argument, func(r rune) bool { return r == ',' || r == '\n' }) {
+		if text = strings.TrimSpace(text); text != "" {
+			decision.Accept = append(decision.Accept, text)
+		}
+	}
+	if len(decision.Accept) == 0 {
+		return nil, errors.New("must be VERSION=DIFFERENCE, with commas between several differences")
+	}
+	return decision, nil
+}
+
+// isNamed reports whether version is the ReplicaSet's hash or one of its images.
+func (r replicaSet) isNamed(version string) bool {
+	return version != "" && (version == r.variant() || slices.Contains(strings.Split(r.Annotations[imageKey], ", "), version))
+}
+
+// warnings reports the annotations that have no effect, and a canary that may be exposed.
+func (w workload) warnings(record string, stable []replicaSet, status *donav1.VariantStatus) (all []event) {
+	current := w.replicaSets[0]
+	if !w.settled() || !current.gated() {
+		return nil
+	}
+	_, problems := w.control(current, nil)
+	if record != recordStable && record != "" {
+		_, problems = w.control(stable[0], &current)
+	}
+	for field, key := range keyOfField {
+		if reason := status.GetRejected()[field]; reason != "" {
+			problems[key] = reason
+		} else if _, misplaced := w.Spec.Template.Annotations[key]; misplaced {
+			problems[key] = "it has no effect on the pod template; move it to the Deployment's own metadata"
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(problems)) {
+		all = append(all, event{corev1.EventTypeWarning, "InvalidAnnotation", key + ": " + problems[key]})
+	}
+	if record == recordHeld && w.leak != "" {
+		all = append(all, event{corev1.EventTypeWarning, "CanaryExposed", w.leak})
+	}
+	return all
+}
+
+// annotateCommand quotes its argument for a shell, because a route's name comes from requests.
+func (w workload) annotateCommand(key, argument string) string {
+	annotation := strings.ReplaceAll(key+"="+w.replicaSets[0].variant()+"="+argument, "'", `'\''`)
+	return fmt.Sprintf("kubectl -n %s annotate --overwrite deployment %s '%s'", w.Namespace, w.Name, annotation)
+}
+
+func (w workload) approvalCommand(r *donav1.RolloutStatus) string {
+	if w.Annotations[settingsKey] == "" { // the approval is in the service's template
+		return "dona rollout approve " + w.service
+	}
+	return w.annotateCommand(approveKey, fmt.Sprint(r.StepIndex+1))
+}
+
+// withKubectlAdvice replaces the host's command for accepting a difference.
+func (w workload) withKubectlAdvice(text string, r *donav1.RolloutStatus) string {
+	if r.GetDifference() == "" {
+		return text
+	}
+	command := fmt.Sprintf("dona rollout accept %s --variant %s", w.service, r.CanaryVariant)
+	return strings.Replace(text, command, w.annotateCommand(acceptKey, r.Difference), 1)
+}
