@@ -31,25 +31,25 @@ type proxyFlags struct {
 	config proxy.Config
 	acme   autotls.Config
 
-	listen, metricsListen, takeover    string
-	redirectListen, accessLog          string
-	caller, region, zone, cacheDir     string
-	cert, key                          string
-	upstreamCA, upstreamName           string
-	upstreamTLS, upstreamSPIFFE        bool
-	unitHeader, unitCookie             string
-	attributeHeaders, attributeCookies []string
-	trusted, failures, successes       []string
-	join                               map[string]string // addresses by service
-	streamGrace                        time.Duration
-	outliers, stickyReplica            bool
+	listen, metricsListen, takeover     string
+	redirectListen, accessLog           string
+	caller, region, zone, cacheDir      string
+	cert, key                           string
+	upstreamCA, upstreamName            string
+	upstreamTLS, upstreamSPIFFE         bool
+	unitHeader, unitCookie              string
+	attributeHeaders, attributeCookies  []string
+	trusted, failures, successes, joins []string
+	join                                map[string]string // addresses by service
+	streamGrace                         time.Duration
+	outliers, stickyReplica             bool
 }
 
 func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	c := &f.config
 	fs.StringVar(&f.listen, "listen", "", "address to accept requests on, such as 127.0.0.1:8080 (required without socket activation)")
 	fs.StringVar(&c.Ingress.Service, "service", "", "send every request to this service (default: route by the ingress rules)")
-	fs.StringToStringVar(&f.join, "join", nil, "also listen as `SERVICE=ADDR`, which dona-kube adds to the Kubernetes Service during a canary; repeatable")
+	fs.StringArrayVar(&f.joins, "join", nil, "also listen as `SERVICE=ADDR`, which dona-kube adds to the Kubernetes Service during a canary; repeatable")
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
 	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
 	fs.StringVar(&f.zone, "zone", "", "zone that the proxy runs in, for strategies such as same-zone (default $DONA_ZONE)")
@@ -121,19 +121,24 @@ func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	return cmp.Or(
 		f.resolveTargeting("header", f.unitHeader, f.attributeHeaders),
 		f.resolveTargeting("cookie", f.unitCookie, f.attributeCookies),
-		f.resolveStatuses(), f.resolveACME(fs), f.resolveTLS(), f.checkJoin())
+		f.resolveStatuses(), f.resolveACME(fs), f.resolveTLS(), f.resolveJoins())
 }
 
-func (f *proxyFlags) checkJoin() error {
-	for service, address := range f.join {
+func (f *proxyFlags) resolveJoins() error {
+	f.join = map[string]string{}
+	for _, text := range f.joins {
+		service, address, _ := strings.Cut(text, "=")
 		switch _, _, err := net.SplitHostPort(address); {
 		case err != nil, limits.Service(service) != nil:
-			return cliapp.Usagef("--join must be SERVICE=HOST:PORT or SERVICE=:PORT, got %s", limits.Quote(service+"="+address))
+			return cliapp.Usagef("--join must be SERVICE=HOST:PORT or SERVICE=:PORT, got %s", limits.Quote(text))
+		case f.join[service] != "":
+			return cliapp.Usagef("--join names %s twice", service)
 		case f.metricsListen == "":
 			return cliapp.Usagef("--join requires --metrics-listen, on which dona-kube checks the proxy")
 		case f.takeover != "":
 			return cliapp.Usagef("--join cannot be combined with --takeover-socket")
 		}
+		f.join[service] = address
 	}
 	return nil
 }
