@@ -316,7 +316,7 @@ func runScripts(t *testing.T, scripts map[string]string) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &releases{world: &world{t: t, ctx: t.Context(), store: newMemStore(time.Now), wall: time.Now}, endpointIDs: map[string][]string{}}
 				r.wire()
-				r.analyzer.check[comparison.Provider] = nil
+				r.analyzer.check[comparison.Provider], r.analyzer.own[comparison.Provider] = nil, true
 				r.c = rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", ReadSettings: apply.OverrideTemplate, LastRestore: r.node().LastRestore})
 				r.startHosts()
 				defer func() { r.stopHosts() }()

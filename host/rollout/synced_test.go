@@ -24,7 +24,7 @@ func TestGatedCanaries(t *testing.T) {
 
 func TestCanaryControl(t *testing.T) {
 	control := func(fields string) string { return "update v1 v2 with control {" + fields + "}; " }
-	skip, settings, accept := control("skip: true"), control(`settings: "steps: [10, 100]"`), control(`accept: "404:GET /a"`)
+	skip, settings, accept := control("skip: true"), control(`settings: "steps: [10, 100]"`), control(`accept: "not-found:GET /a"`)
 	scripts := map[string]string{
 		"skip":                 gatedStable + skip + skip + "v2 is SERVING PROMOTED; wait 5; audited rollout.start 1",
 		"skip a running one":   gatedCanary + skip + "v2 is SERVING PROMOTED",

@@ -160,6 +160,8 @@ func TestChartRejectsInvalidValues(t *testing.T) {
 		"keys.bundle=EC PRIVATE KEY":    "only certificates",
 		"services.web.namespace=" + namespace + ",services.web.serviceAccount=dodona-operator": "only one identity",
 
+		"controller.canary.enabled=true,services.a.namespace=a,services.a.join=true": "requires proxy.enabled",
+
 		"redis.url=redis:6379":              "/redis/url",
 		"services.Web.namespace=shop":       "Web",
 		"host.config.kubernetes.audience=x": "must be dodona",

@@ -41,6 +41,7 @@ type scenario struct {
 	seed      uint64
 	patience  time.Duration // after which a client gives up; 0 = never
 
+	begin    func(*simulation)                 // optional; starts the rollout in another way
 	settings func(*donav1.StartRolloutRequest) // optional
 	reports  func(*donav1.CallOutcome)         // optional
 }
@@ -81,11 +82,14 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 }
 
 func (s *simulation) start() {
+	if s.started = time.Now(); s.begin != nil {
+		s.begin(s)
+		return
+	}
 	spec := defaultRollout(cmp.Or(s.gate, comparison.Gate))
 	if s.settings != nil {
 		s.settings(spec)
 	}
-	s.started = time.Now()
 	must(s.t, s.rollouts.Start(s.t.Context(), "test", spec))
 }
 

@@ -20,7 +20,7 @@ func TestAnnotations(t *testing.T) {
 		{skipKey, "true", "not a version", nil},
 		{approveKey, "b = 2", "", &donav1.CanaryControl{Approve: 2}},
 		{approveKey, "b=0", "step number", nil},
-		{acceptKey, "b=404:GET /a, slow\r\n", "", &donav1.CanaryControl{Accept: []string{"404:GET /a", "slow"}}},
+		{acceptKey, "b=not-found:GET /a, slow\r\n", "", &donav1.CanaryControl{Accept: []string{"not-found:GET /a", "slow"}}},
 		{acceptKey, "b", "VERSION=DIFFERENCE", nil},
 		{acceptKey, "", "", nil},
 		{"dodona/skip", "b", "unknown annotation", nil},

@@ -123,7 +123,10 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 	case r.GetState() == donav1.RolloutStatus_STATE_HOLDING:
 		a.headline, a.detail, a.problem = step+" lacks evidence", w.missing(r), true
 	default:
-		a.headline, a.detail, a.waiting = step+" is running", sentences(w.share(r), w.missing(r), timeLeft(r)), false
+		a.headline, a.detail, a.waiting = step+" is running", sentences(w.share(r), timeLeft(r)), false
+		if r.GetDwellMs() >= uint64(briefWait.Milliseconds()) { // until then, checks only await their first result
+			a.detail = sentences(a.detail, w.missing(r))
+		}
 	}
 	return a
 }
