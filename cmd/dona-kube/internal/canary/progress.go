@@ -62,8 +62,9 @@ func (w workload) progress(record string, status *donav1.VariantStatus, now time
 		if !a.waiting || age >= briefWait || status.Rollout.GetAwaitingApproval() || next.Status == corev1.ConditionFalse {
 			notices = append(notices, a.notice(name))
 		}
+	case strings.Contains(old.Message, notStarted), strings.Contains(old.Message, stalled):
 	// A standby replica has no status either, but the active one would have updated the condition.
-	case old.Status == corev1.ConditionTrue && age > w.deadline()/3+detailInterval && !strings.Contains(old.Message, notStarted):
+	case old.Status == corev1.ConditionTrue && age > w.deadline()/3+detailInterval:
 		notices = append(notices, activity{headline: "the controller gets no status from Dodona's hosts", waiting: true, problem: true}.notice(name))
 	}
 	if next == old || old.Type == "" || w.deadline() == math.MaxInt32*time.Second { // Kubernetes would remove it
@@ -97,7 +98,11 @@ func (w workload) heldCondition(old appsv1.DeploymentCondition, a activity, stat
 	return next
 }
 
-const notStarted = "its rollout has not started"
+// Headlines with which the condition is not refreshed.
+const (
+	notStarted = "its rollout has not started"
+	stalled    = "the rollout exceeded its progress deadline"
+)
 
 func (w workload) activity(status *donav1.VariantStatus) activity {
 	r, startup := status.Rollout, w.replicaSets[0].startupProblem()
@@ -109,7 +114,7 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 			a.headline = sentences(notStarted, strings.TrimPrefix(status.Reason, "waiting: "))
 		}
 	case r.GetAlarm() != "":
-		a.headline, a.detail, a.problem = "the rollout exceeded its progress deadline", sentences(startup, w.proxies.Problem, w.missing(r)), true
+		a.headline, a.detail, a.problem = stalled, sentences(startup, w.proxies.Problem, w.missing(r)), true
 	case startup != "" && r.GetTrafficBasisPoints() == 0:
 		a.headline, a.detail, a.problem = "its pods do not start", startup, true
 	case r.GetState() == donav1.RolloutStatus_STATE_PENDING:

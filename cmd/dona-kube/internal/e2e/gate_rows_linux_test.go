@@ -428,11 +428,12 @@ func (a app) serveMetrics() {
 		}
 		var items []object
 		for _, p := range a.pods() {
+			usage := object{"memory": "60Mi"}
 			if variant := variants[string(p.UID)]; variant != "" {
-				cpu := fmt.Sprint(load.Load()*int64(shareOf(status, variant))/10_000/count[variant], "m")
-				items = append(items, object{"metadata": object{"name": p.Name}, "timestamp": time.Now(), "window": "0s",
-					"containers": []object{{"name": "app", "usage": object{"cpu": cpu}}}})
+				usage["cpu"] = fmt.Sprint(load.Load()*int64(shareOf(status, variant))/10_000/count[variant], "m")
 			}
+			items = append(items, object{"metadata": object{"name": p.Name}, "timestamp": time.Now(), "window": "0s",
+				"containers": []object{{"name": "app", "usage": usage}}})
 		}
 		writeJSON(w, object{"kind": "PodMetricsList", "apiVersion": group, "items": items})
 	})

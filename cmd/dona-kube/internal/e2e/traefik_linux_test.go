@@ -60,7 +60,8 @@ func startEdge(t *testing.T, joined []string, others ...string) *edge {
 	}
 	r := install(t, false)
 	r.manager.stop(os.Kill)
-	r.managerFlags = "--controllers garbagecollector --kube-api-qps 500 --kube-api-burst 500"
+	r.managerFlags = `--controllers garbagecollector,horizontalpodautoscaling --kube-api-qps 500 --kube-api-burst 500
+		--horizontal-pod-autoscaler-sync-period 1s --horizontal-pod-autoscaler-downscale-stabilization 1s`
 	r.api(http.MethodDelete, "/apis/apps/v1/namespaces/dodona/deployments/dodona-proxy", "", nil) // nothing would complete its update
 	r.startManager()
 	r.startTraefik()
@@ -190,9 +191,25 @@ func testFixedRoute(a app) {
 	expectRollback("500", "failed (500)", "200:v1 500:500", ".example.com")(a)
 }
 
+// Every pod uses 60 MiB. The autoscaler counts the unready ones too, until they are removed.
+func testMemoryAutoscaler(a app) {
+	a.deploy()
+	a.create("/apis/autoscaling/v2/namespaces/hpa/horizontalpodautoscalers", `{metadata: {name: web}, spec: {minReplicas: 4, maxReplicas: 8,
+		scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web},
+		metrics: [{type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 70Mi}}}]}}`)
+	a.setImage("v2")
+	a.awaitEvent("is running")
+	a.awaitPods("v1 8/8, v2 0/2")
+	a.rollBack()
+	a.awaitPods("v1 [4-6]/[4-6]")
+}
+
 func TestBehindTraefik(t *testing.T) {
-	others := map[string]func(app){"fixed": testFixedRoute, "annotated": testAnnotations, "unused": testNoRequests, "replicas": testHandOverReplicas}
+	others := map[string]func(app){
+		"fixed": testFixedRoute, "annotated": testAnnotations, "unused": testNoRequests, "replicas": testHandOverReplicas, "hpa": testMemoryAutoscaler,
+	}
 	e := startEdge(t, slices.Collect(maps.Keys(joinedRows)), slices.Collect(maps.Keys(others))...)
+	e.serveMetrics()
 	maps.Copy(others, joinedRows)
 	e.stage(t, "release", others)
 
