@@ -109,7 +109,7 @@ func (c *Controller) withSettings(template *donav1.StartRolloutRequest, settings
 
 // restartWithSettings queues the canary again if its settings have changed during its rollout.
 func (c *Controller) restartWithSettings(tx store.Tx, actor string, l *lineup, req *donav1.SyncVariantsRequest, previous string) error {
-	if inCharge := l.operatorInCharge() != nil; inCharge || !l.analyzes(req.Canary.GetName()) || !l.template.GetAuto() {
+	if l.manual() || !l.analyzes(req.Canary.GetName()) || !l.template.GetAuto() {
 		return nil
 	}
 	// Rejected settings give nil, and then block the new rollout.
@@ -129,8 +129,14 @@ func (l *lineup) analyzes(variant string) bool {
 	return l.rollingOut() && l.rollout.Deferred == 0 && l.rollout.Spec.CanaryVariant == variant
 }
 
+// manual reports whether an operator started or paused the running rollout.
+func (l *lineup) manual() bool {
+	r := l.rollout
+	return l.rollingOut() && (!r.Spec.GetAuto() || phaseOf(r.State) == Paused && !r.AwaitingApproval)
+}
+
 func (l *lineup) operatorInCharge() error {
-	if r := l.rollout; l.rollingOut() && (!r.Spec.GetAuto() || phaseOf(r.State) == Paused && !r.AwaitingApproval) {
+	if l.manual() {
 		return errors.New("an operator started or paused the current rollout")
 	}
 	return nil

@@ -53,8 +53,9 @@ func TestKubelet(t *testing.T) {
 		awaitPods(4, "2")
 		c.awaitOutput("kubectl -n shop describe deployment checkout", "CanaryPromoted")
 	})
-	for _, bad := range []struct{ version, response string }{{"500", "500:500"}, {"404", "404:404"}, {"hang", "timeout"}} {
-		during("version "+bad.version, 50, "200:2 "+bad.response, func() {
+	// When the hanging pod is removed, the proxies retry the requests that still wait for it.
+	for _, bad := range []struct{ version, response string }{{"500", " 500:500"}, {"404", " 404:404"}, {"hang", "( timeout)?"}} {
+		during("version "+bad.version, 50, "200:2"+bad.response, func() {
 			c.run("kubectl -n shop set image deployment/checkout app=" + appImage + ":" + bad.version)
 			out, err := c.command(strings.Fields(status)...).CombinedOutput()
 			if err == nil || !strings.Contains(string(out), "exceeded its progress deadline") {

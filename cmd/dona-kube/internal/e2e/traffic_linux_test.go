@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -72,12 +73,12 @@ func fetch(url, host string) string {
 	return fmt.Sprintf("%d:%s", resp.StatusCode, body)
 }
 
-// expectResponses stops the traffic, and checks its kinds of response in alphabetical order.
+// expectResponses stops the traffic, and matches its kinds of response, in alphabetical order, with a pattern.
 func (s *sandbox) expectResponses(t *traffic, want string) {
 	s.Helper()
 	t.stop()
 	s.Logf("responses: %v", t.counts)
-	if got := strings.Join(slices.Sorted(maps.Keys(t.counts)), " "); got != want {
+	if got := strings.Join(slices.Sorted(maps.Keys(t.counts)), " "); !regexp.MustCompile("^" + want + "$").MatchString(got) {
 		s.Errorf("got the responses %q, want %q", got, want)
 	}
 }
