@@ -108,6 +108,9 @@ func (s State) adjustComparison(c Check, e Evidence) Check {
 		return c.with(Breach, "%s recent requests failed on %s, while %s served as a last resort", recent, s.Plan.Canary, e.fleet.standIn)
 	case e.fleet.stableDown && recent.value() > s.Plan.errorLimit():
 		return c.with(Missing, "%s recent requests failed on %s, and %s has no eligible endpoint to compare with", recent, s.Plan.Canary, s.Plan.Stable)
+	case s.failsToOpenStreams(a, e.Traffic):
+		return c.with(Breach, "%d requests failed on %s, while %s has %d open streams and no failure",
+			e.Traffic.Step.Canary.GetErrors(), s.Plan.Canary, s.Plan.Stable, e.Traffic.stableOpen.streams())
 	case a.NoControl && e.fleet.stableDown:
 		return c.with(Missing, "%s; %s has no eligible endpoint to compare with", c.Detail, s.Plan.Stable)
 	case a.NoControl && s.fullShareFailures >= maxFullShareFailures:
@@ -124,6 +127,20 @@ func (s State) adjustComparison(c Check, e Evidence) Check {
 		return c.waitingFor("checking a possible difference: %s", c.Detail)
 	}
 	return c.with(Pass, "%s", a.Coverage)
+}
+
+// failsToOpenStreams covers a service that has only long-lived streams, such as WebSockets. A stream
+// has no outcome until it ends, so the plugin has nothing to compare the canary's failures with.
+func (s State) failsToOpenStreams(a comparison.Assessment, t Traffic) bool {
+	canary, stable := failures(t.Step.Canary), failures(t.Step.Stable)
+	canary.total += t.canaryOpen.streams()
+	switch {
+	case s.Plan.limitsErrors(), stable.total >= minBaseline: // another check decides
+		return false
+	case s.share() > controlShare, a.Sticky && a.Clients < minBaseline: // stable may lack failures by chance
+		return false
+	}
+	return canary.bad >= 2*minBaseline && canary.value() > s.Plan.errorLimit() && stable.bad == 0 && t.stableOpen.streams() >= minBaseline
 }
 
 func (s State) awaitEvidence(c Check, a comparison.Assessment, e Evidence) Check {
@@ -216,6 +233,8 @@ func (s State) promotionReason(e Evidence) (reason string, unverified bool) {
 		return "promoted with too little evidence: " + a.Coverage, true // an operator skipped the evidence step
 	case a.Concern != comparison.NoConcern:
 		return fmt.Sprintf("%s: %s; not proven: %s", reason, a.Coverage, e.Results[gate].Took.Detail), false
+	case a.Compared == 0 && e.Traffic.canaryOpen.streams() > 0:
+		return fmt.Sprintf("%s: %s; %d streams stayed open", reason, a.Coverage, e.Traffic.canaryOpen.streams()), false
 	}
 	return reason + ": " + a.Coverage, false
 }

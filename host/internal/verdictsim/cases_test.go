@@ -15,6 +15,7 @@ const (
 // exchange is a request that a variant is about to respond to. A release edits it.
 type exchange struct {
 	request
+	stream   bool // the response stays open until the client leaves
 	location string
 
 	canary    bool

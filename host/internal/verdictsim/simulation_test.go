@@ -188,5 +188,11 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 	if n := min(x.bytes, len(body)); n > 0 && req.Method != http.MethodHead && x.status != http.StatusNotModified {
 		resp.Body, resp.ContentLength = io.NopCloser(strings.NewReader(body[:n])), int64(n)
 	}
+	if x.stream {
+		events, w := io.Pipe()
+		context.AfterFunc(req.Context(), func() { w.CloseWithError(req.Context().Err()) })
+		resp.Body, resp.ContentLength = events, -1
+		resp.Header.Set("Content-Type", "text/event-stream")
+	}
 	return resp, nil
 }
