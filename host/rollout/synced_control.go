@@ -47,7 +47,7 @@ func (c *Controller) reviewControl(tx store.ReadTx, l *lineup, req *donav1.SyncV
 	if canary == "" || !l.rollingOut() && slices.Equal(l.serving, []string{canary}) {
 		return r, nil
 	}
-	r.skip = control.Skip && r.allows("skip", templateSafeguard(l.template), l.operatorInCharge())
+	r.skip = control.Skip && r.allows("skip", templateSafeguard(l.template), l.operatorInCharge(), l.canSkip(canary))
 	if control.Approve > 0 && r.allows("approve", templateApproval(l.template), l.operatorInCharge()) {
 		r.approve = l.analyzes(canary) && l.rollout.AwaitingApproval && l.rollout.StepIndex < control.Approve
 	}
@@ -74,12 +74,7 @@ func (c *Controller) applyControl(tx store.Tx, actor string, req *donav1.SyncVar
 	switch {
 	case err != nil:
 	case r.skip:
-		if l.quarantined(req.Canary.Name) != nil {
-			err = c.lift(tx, actor, req.Service, req.Canary.Name, byAnnotation)
-		}
-		if err == nil {
-			err = c.moveTraffic(tx, actor, l, req.Canary.Name, ", as "+byAnnotation)
-		}
+		err = c.moveTraffic(tx, actor, l, req.Canary.Name, ", as "+byAnnotation)
 	case r.accept != nil:
 		err = c.accept(tx, actor, r.accept)
 	case r.approve:
@@ -138,6 +133,16 @@ func (l *lineup) manual() bool {
 func (l *lineup) operatorInCharge() error {
 	if l.manual() {
 		return errors.New("an operator started or paused the current rollout")
+	}
+	return nil
+}
+
+// canSkip keeps a failed update failed. Otherwise Helm and kubectl, which still see the earlier
+// verdict, would report a failure for a version that is being released.
+func (l *lineup) canSkip(canary string) error {
+	deferred := l.rollingOut() && l.rollout.Deferred != 0 && l.rollout.Spec.CanaryVariant == canary
+	if deferred || l.quarantined(canary) != nil || l.record(canary).GetOutcome() == outcomeOfPhase[Aborted] {
+		return errors.New("this revision has already failed; to release it, run kubectl rollout restart and skip the new revision's canary")
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func TestCanaryControl(t *testing.T) {
 	scripts := map[string]string{
 		"skip":                 gatedStable + skip + skip + "v2 is SERVING PROMOTED; wait 5; audited rollout.start 1",
 		"skip a running one":   gatedCanary + skip + "v2 is SERVING PROMOTED",
-		"skip a rejected one":  gatedCanary + "ROLLBACK; " + skip + "v2 is SERVING PROMOTED; audited quarantine.lift 1",
+		"skip a rejected one":  gatedCanary + "ROLLBACK; " + skip + "reply has already failed; audited quarantine.lift 0",
 		"an operator's pause":  gatedCanary + "PAUSE; " + skip + "reply an operator; " + settings + "v2 is ROLLING_OUT; audited rollout.supersede 0",
 		"an admin's check":     "auto on; " + gatedCanary + skip + "reply would override the check; v2 is ROLLING_OUT",
 		"new settings":         gatedCanary + settings + "v2 is HELD; wait 3; split v2=1000 v1=9000; " + control(`settings: "{steps: [10%, 100]} # the same"`) + "audited rollout.supersede 1",

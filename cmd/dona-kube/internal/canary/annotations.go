@@ -104,7 +104,7 @@ func (r replicaSet) isNamed(version string) bool {
 	return version != "" && (version == r.variant() || slices.Contains(strings.Split(r.Annotations[imageKey], ", "), version))
 }
 
-// warnings reports the annotations that have no effect, and a canary that may be exposed.
+// warnings reports the annotations that have no effect, and the problems of the Services.
 func (w workload) warnings(record string, stable []replicaSet, status *donav1.VariantStatus) (all []event) {
 	current := w.replicaSets[0]
 	if !w.settled() || !current.gated() {
@@ -123,6 +123,9 @@ func (w workload) warnings(record string, stable []replicaSet, status *donav1.Va
 	}
 	for _, key := range slices.Sorted(maps.Keys(problems)) {
 		all = append(all, event{corev1.EventTypeWarning, "InvalidAnnotation", key + ": " + problems[key]})
+	}
+	if w.undiscovered != "" {
+		all = append(all, event{corev1.EventTypeWarning, "InvalidService", w.undiscovered})
 	}
 	if record == recordHeld && w.leak != "" {
 		all = append(all, event{corev1.EventTypeWarning, "CanaryExposed", w.leak})
@@ -145,9 +148,10 @@ func (w workload) approvalCommand(r *donav1.RolloutStatus) string {
 
 // withKubectlAdvice replaces the host's command for accepting a difference.
 func (w workload) withKubectlAdvice(text string, r *donav1.RolloutStatus) string {
-	if r.GetDifference() == "" {
-		return text
+	command := fmt.Sprintf("dona rollout accept %s --variant %s", w.service, w.replicaSets[0].variant())
+	if r.GetDifference() == "" { // the verdict is that of an earlier rollout
+		retry := fmt.Sprintf("to try again, run: kubectl -n %s rollout restart deployment %s", w.Namespace, w.Name)
+		return strings.Replace(text, "if that is intended, run: "+command, retry, 1)
 	}
-	command := fmt.Sprintf("dona rollout accept %s --variant %s", w.service, r.CanaryVariant)
 	return strings.Replace(text, command, w.annotateCommand(acceptKey, r.Difference), 1)
 }

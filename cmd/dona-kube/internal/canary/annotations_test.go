@@ -33,3 +33,12 @@ func TestAnnotations(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceNeedsOnlyKubectl(t *testing.T) {
+	for difference, want := range map[string]string{"": "rollout restart deployment web", "slow:GET /it's": `web 'dodona/accept=b=slow:GET /it'\''s'`} {
+		got := named("a:stable:oo b:held:c").withKubectlAdvice("if that is intended, run: dona rollout accept web --variant b", &donav1.RolloutStatus{Difference: difference})
+		if !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want it to end in %q", got, want)
+		}
+	}
+}

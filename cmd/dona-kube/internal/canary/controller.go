@@ -115,12 +115,13 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 	failures := make(chan string, len(workloads))
 	for name, all := range workloads {
 		plans, endpoints, targets := make([]plan, len(all)), map[string]discovery.GatedPod{}, map[string]join.Target{}
+		skipped := c.index.SkippedServices(name)
 		for i, w := range all {
 			if len(users[w.service]) > 1 {
 				w.problem, w.service = "its service has several Deployments: "+strings.Join(slices.Sorted(slices.Values(users[w.service])), ", "), ""
 			}
 			host := answers[w.key()]
-			w.proxies, w.removable = c.Join.Status(name, w.service), c.RemoveRolledBack
+			w.proxies, w.removable, w.undiscovered = c.Join.Status(name, w.service), c.RemoveRolledBack, skipped[w.service]
 			plans[i] = decide(w, host, time.Now())
 			targets[w.service] = plans[i].target
 			if maps.Copy(endpoints, plans[i].endpoints); plans[i].request != nil {

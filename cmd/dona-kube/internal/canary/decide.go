@@ -207,7 +207,7 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 		}
 		return recordStable, event{corev1.EventTypeNormal, "CanaryPromoted", name + " was promoted: " + cmp.Or(status.Rollout.GetReason(), status.Reason)}
 	case slices.Contains(failures, status.Outcome):
-		reason := sentences(w.withKubectlAdvice(cmp.Or(status.Rollout.GetReason(), status.Reason), status.Rollout), current.startupProblem())
+		reason := sentences(w.withKubectlAdvice(cmp.Or(status.Rollout.GetReason(), status.Reason), status.Rollout), current.startupProblem(), w.undiscovered)
 		record, e = recordRejected+reason, event{corev1.EventTypeWarning, "CanaryRolledBack", rolledBack + name + ": " + reason}
 		if isRejected(current.record) {
 			record = current.record // the first reason stays

@@ -118,11 +118,13 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 	case startup != "" && r.GetTrafficBasisPoints() == 0:
 		a.headline, a.detail, a.problem = "its pods do not start", startup, true
 	case r.GetState() == donav1.RolloutStatus_STATE_PENDING:
-		a.headline, a.detail = "the first step has not started", r.Reason
+		a.headline, a.detail = "the first step has not started", sentences(r.Reason, w.undiscovered)
 	case r.GetAwaitingApproval():
-		a.headline, a.detail = step+" awaits approval", "run: "+w.approvalCommand(r)
+		a.headline, a.detail = step+" awaits approval", "it has passed its checks; to continue, run: "+w.approvalCommand(r)
 	case r.GetState() == donav1.RolloutStatus_STATE_PAUSED:
 		a.headline = "an operator paused " + step
+	case !slices.ContainsFunc(w.replicaSets[0].pods, pod.healthy):
+		a.headline = "no canary pod is running"
 	case w.proxies.Problem != "":
 		a.headline, a.detail, a.problem = "no proxy is in its Service", w.proxies.Problem, true
 	case r.GetState() == donav1.RolloutStatus_STATE_HOLDING:

@@ -31,10 +31,11 @@ type workload struct {
 	problem     string       // why a canary would be ineffective
 	unrecorded  bool         // the ConfigMap is missing, so a version without a record may not be new
 
-	selectedBy []*corev1.Service // the Services with the label of one of services
-	leak       string            // how canary pods may get requests that Dodona does not route
-	proxies    join.Status
-	removable  bool // rolled-back pods are not replaced
+	selectedBy   []*corev1.Service // the Services with the label of one of services
+	leak         string            // how canary pods may get requests that Dodona does not route
+	proxies      join.Status
+	removable    bool   // rolled-back pods are not replaced
+	undiscovered string // why its new pods get no endpoint
 }
 
 type replicaSet struct {

@@ -44,3 +44,19 @@ func (x *Index) SetGated(namespace string, pods map[string]GatedPod) {
 func (x *Index) SetGatedProblems(problems []string) {
 	x.update(func() { x.gatedProblems = problems })
 }
+
+// SkippedServices returns why new pods of a namespace get no endpoint, by service.
+func (x *Index) SkippedServices(namespace string) map[string]string {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	problems := map[string]string{}
+	for _, s := range x.slices {
+		for _, m := range s.members { // all have the same namespace and port
+			if m.namespace == namespace && m.port == 0 {
+				problems[s.service] = max(problems[s.service], s.problem)
+			}
+			break
+		}
+	}
+	return problems
+}

@@ -151,6 +151,14 @@ var rows = map[string]func(app){
 		a.awaitComplete("v2")
 		a.awaitAlarm("revisionHistoryLimit")
 	},
+	"ports": func(a app) {
+		a.deploy()
+		a.patch("namespaces/ports/services/web", `{"spec": {"ports": [{"name": "http", "port": 8080}, {"name": "admin", "port": 9090}]}}`)
+		a.awaitEvent("name one in the label dodona/port")
+		a.setImage("v2")
+		a.patch("namespaces/ports/services/web", `{"metadata": {"labels": {"dodona/port": "http"}}}`)
+		a.awaitCanary("v2")
+	},
 	"protected": func(a app) {
 		a.startCanary()
 		a.annotate("dodona/approve=app:v2", "dodona/skip-canary=app:v2")
