@@ -100,13 +100,12 @@ func (h *Host) wire() error {
 	plane.FlagObserver = notifier
 	var deployments *delivery.Controller
 	rollouts := rollout.New(rollout.Options{
-		Store: actions, Service: plane, Audit: st.Audit, Analyzer: rollout.OverPlugins(analyzers, analyzers.OwnVerdict), HostID: st.HostID,
+		Store: actions, Service: apply.RolloutPlane{Plane: plane}, Audit: st.Audit, Analyzer: rollout.OverPlugins(analyzers, analyzers.OwnVerdict), HostID: st.HostID,
 		Heartbeat: c.Heartbeat, Logger: h.log, Registerer: h.metrics, Changed: notifier.RolloutChanged, LastRestore: st.Cluster.LastRestore,
 		Ended: func(tx store.Tx, service string, end rollout.End) error {
 			return deployments.RolloutEnded(tx, service, end)
 		},
-		ReadSettings: apply.OverrideTemplate,
-		CheckIdle:    func(tx store.ReadTx, service string) error { return deployments.CheckIdle(tx, service) },
+		CheckIdle: func(tx store.ReadTx, service string) error { return deployments.CheckIdle(tx, service) },
 	})
 	h.metrics.MustRegister(rollouts.ServiceMetrics(c.MetricsMaxServices))
 	deployments = delivery.New(delivery.Options{

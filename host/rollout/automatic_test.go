@@ -46,7 +46,7 @@ func (r *releases) startHosts() {
 	ctx, cancel := context.WithCancel(r.ctx)
 	var hosts sync.WaitGroup
 	for _, id := range []string{"h1", "h2"} {
-		c := rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: id, ReadSettings: apply.OverrideTemplate, LastRestore: r.node().LastRestore,
+		c := rollout.New(rollout.Options{Store: r.store, Service: apply.RolloutPlane{Plane: r.plane}, Audit: r.log, Analyzer: r.analyzer, HostID: id, LastRestore: r.node().LastRestore,
 			CheckIdle: func(store.ReadTx, string) error {
 				if r.deploying {
 					return refusal.New(refusal.Precondition, "a deployment is in progress")
@@ -134,7 +134,7 @@ func (r *releases) run(command string) {
 	case "template": // settings that an admin changes
 		r.update(func(tx store.Tx) error {
 			template, err := r.plane.RolloutTemplate(tx, svc)
-			r.must(cmp.Or(err, apply.OverrideTemplate(template, arg)))
+			r.must(cmp.Or(err, apply.RolloutPlane{}.OverrideTemplate(template, arg)))
 			return r.plane.PutRolloutTemplate(tx, svc, template)
 		})
 	case "reply": // part of the response to the last update
@@ -317,7 +317,7 @@ func runScripts(t *testing.T, scripts map[string]string) {
 				r := &releases{world: &world{t: t, ctx: t.Context(), store: newMemStore(time.Now), wall: time.Now}, endpointIDs: map[string][]string{}}
 				r.wire()
 				r.analyzer.check[comparison.Provider], r.analyzer.own[comparison.Provider] = nil, true
-				r.c = rollout.New(rollout.Options{Store: r.store, Service: r.plane, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", ReadSettings: apply.OverrideTemplate, LastRestore: r.node().LastRestore})
+				r.c = rollout.New(rollout.Options{Store: r.store, Service: apply.RolloutPlane{Plane: r.plane}, Audit: r.log, Analyzer: r.analyzer, HostID: "h1", LastRestore: r.node().LastRestore})
 				r.startHosts()
 				defer func() { r.stopHosts() }()
 				time.Sleep(time.Second / 2) // commands run between ticks

@@ -66,8 +66,6 @@ type Options struct {
 	CheckIdle func(tx store.ReadTx, service string) error
 	// LastRestore reports whether the data may be outdated. Optional.
 	LastRestore func(tx store.ReadTx) (cluster.Restore, error)
-	// ReadSettings applies the settings of a CanaryControl to a template. Without it, they are rejected.
-	ReadSettings func(template *donav1.StartRolloutRequest, settings string) error
 }
 
 // End is how a rollout ended.

@@ -19,6 +19,12 @@ import (
 
 const byAnnotation = "requested by the workload's annotation"
 
+// settingsReader is the optional part of a Service that applies a CanaryControl's settings to a
+// template. The package that reads service files implements it, and imports this one.
+type settingsReader interface {
+	OverrideTemplate(template *donav1.StartRolloutRequest, settings string) error
+}
+
 // controlReview is what remains to be done for a CanaryControl.
 type controlReview struct {
 	approve, skip bool
@@ -86,17 +92,18 @@ func (c *Controller) applyControl(tx store.Tx, actor string, req *donav1.SyncVar
 // withSettings returns a copy of the template with a workload's settings, which may be empty.
 func (c *Controller) withSettings(template *donav1.StartRolloutRequest, settings string) (*donav1.StartRolloutRequest, error) {
 	spec := proto.CloneOf(template)
+	reader, canRead := c.o.Service.(settingsReader)
 	switch safeguard := templateSafeguard(template); {
 	case settings == "":
 		return spec, nil
 	case safeguard != nil: // almost any setting could weaken it, such as a shorter step
 		return nil, safeguard
-	case c.o.ReadSettings == nil:
+	case !canRead:
 		return nil, errors.New("this host cannot read rollout settings")
 	case len(settings) > limits.ReasonLen:
 		return nil, fmt.Errorf("must be at most %d bytes", limits.ReasonLen)
 	}
-	if err := c.o.ReadSettings(spec, settings); err != nil {
+	if err := reader.OverrideTemplate(spec, settings); err != nil {
 		return nil, err
 	}
 	return spec, nil

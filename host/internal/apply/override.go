@@ -4,13 +4,17 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/host/service"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
+
+// RolloutPlane is the service plane as the rollout controller uses it.
+type RolloutPlane struct{ *service.Plane }
 
 // OverrideTemplate replaces the settings of a rollout template that text, a service file's rollout
 // section, names. Workload owners write it, so it cannot add checks: those run on the hosts, with
 // their secrets. After an error, the template is unusable.
-func OverrideTemplate(template *donav1.StartRolloutRequest, text string) error {
+func (RolloutPlane) OverrideTemplate(template *donav1.StartRolloutRequest, text string) error {
 	return strict.Read("rollout", []byte(text), func(v strict.Value) {
 		allowed := v.Valid(func(v strict.Value) {
 			for _, key := range []string{"auto", "gate", "analysis", "standby", "min_capacity"} {

@@ -13,13 +13,13 @@ func TestOverrideTemplateKeepsTheOtherSettings(t *testing.T) {
 		base := "{service: web, rollout: {auto: true, warmup: 1m, gate: " + gate
 		for _, settings := range []string{"step: 2m", "max_error: 1", "steps: [1, 100]"} {
 			got, want := parseTemplate(t, base+"}}"), parseTemplate(t, base+", "+settings+"}}")
-			if err := OverrideTemplate(got, settings); err != nil || !proto.Equal(got, want) {
+			if err := new(RolloutPlane).OverrideTemplate(got, settings); err != nil || !proto.Equal(got, want) {
 				t.Errorf("%s with %s: got %v and %v, want %v", gate, settings, got, err, want)
 			}
 		}
 	}
 	for _, invalid := range []string{"true", "[a]", "{", "auto: false", "gate: threshold", "analysis: []", "Analysis: []", "<<: {auto: false}", "minCapacity: 1", "steps: [50]"} {
-		if OverrideTemplate(limits.AutomaticTemplate(), invalid) == nil {
+		if new(RolloutPlane).OverrideTemplate(limits.AutomaticTemplate(), invalid) == nil {
 			t.Errorf("%q was accepted", invalid)
 		}
 	}
