@@ -35,6 +35,7 @@ func TestCanaryControl(t *testing.T) {
 		"invalid settings":     gatedCanary + control(`settings: "step: soon"`) + "wait 3; v2 is HELD: settings were rejected; " + settings + "wait 3; v2 is ROLLING_OUT",
 		"settings with checks": gatedStable + control(`settings: "analysis: []"`) + "reply only in the service's template",
 		"accept":               gatedCanary + accept + accept + "audited difference.accept 1",
+		"a manual rollback":    gatedCanary + "ROLLBACK; " + accept + "audited quarantine.lift 0",
 		"accept nonsense":      gatedCanary + control(`accept: "everything"`) + "reply must be SYMPTOM; audited difference.accept 0",
 		"accept a failure":     gatedCanary + "template failure_statuses: [404]; " + accept + "reply would override; audited difference.accept 0",
 	}

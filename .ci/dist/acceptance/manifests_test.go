@@ -243,6 +243,17 @@ func TestChartCanaryMode(t *testing.T) {
 	}
 }
 
+// helm template cannot tell a new installation from one that may not be allowed to add policies.
+func TestTemplateRemovesPodsOnlyOnRequest(t *testing.T) {
+	for value, want := range map[string]bool{"": false, ",controller.canary.removeRolledBack=true": true} {
+		objects := render(t, "--api-versions=admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy",
+			"--set=services.a.namespace=shop,controller.canary.enabled=true"+value)
+		if _, got := objects["ValidatingAdmissionPolicy/dodona-rolled-back."+namespace]; got != want {
+			t.Errorf("with %q: has the policy: %t, want %t", value, got, want)
+		}
+	}
+}
+
 func TestChartWarnsWithoutAdmissionPolicy(t *testing.T) {
 	install := runner{"helm", "install", "dodona", artifact(t, "dodona-*.tgz"), "--dry-run=client", "--set=services.a.namespace=shop"}
 	const warning = "this cluster does not serve MutatingAdmissionPolicy"

@@ -75,7 +75,7 @@ type resize struct {
 	to int32
 }
 
-// decide is a pure function. It never scales a stable ReplicaSet down, and without a status
+// decide is a pure function. It never removes a stable pod, and without a status
 // from the host it neither promotes nor rejects a canary.
 func decide(w workload, host answer, now time.Time) plan {
 	p := plan{records: map[string]string{}, endpoints: map[string]discovery.GatedPod{}}

@@ -57,7 +57,7 @@ func (w workload) rolledBackPods(record string, stable []replicaSet, status *don
 // no longer denies. Kubernetes scales it up again immediately.
 func (w workload) retryDenied() []resize {
 	current := w.replicaSets[0]
-	denied := strings.Contains(current.creationFailure(), rolledBack) && !slices.ContainsFunc(current.pods, pod.active)
+	denied := strings.Contains(current.creationFailure(), rolledBack) && current.Status.Replicas == 0 && !slices.ContainsFunc(current.pods, pod.active)
 	if !denied || isRejected(current.record) || current.size() == 0 || current.Status.ObservedGeneration < current.Generation || w.Spec.Paused {
 		return nil
 	}

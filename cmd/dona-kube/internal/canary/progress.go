@@ -87,10 +87,11 @@ func (w workload) heldCondition(old appsv1.DeploymentCondition, a activity, stat
 	rollout := status.Rollout
 	progressing := status.State == donav1.VariantStatus_STATE_ROLLING_OUT && rollout.GetAlarm() == ""
 	due := changed || old.Status == corev1.ConditionFalse || age > w.deadline()/3 || old.Message != message && age >= detailInterval
+	stepOverdue := rollout.GetStepStartedUnix() > 0 && now.Sub(time.Unix(rollout.StepStartedUnix, 0)) > w.deadline()
 	switch {
 	case progressing && due, strings.HasPrefix(old.Message, rolledBack):
 		next.Status, next.Reason, next.Message, next.LastUpdateTime = corev1.ConditionTrue, "ReplicaSetUpdated", message, metav1.NewTime(now)
-	case rollout.GetAlarm() != "" && old.Status == corev1.ConditionTrue && now.Sub(time.Unix(rollout.StepStartedUnix, 0)) > w.deadline():
+	case rollout.GetAlarm() != "" && old.Status == corev1.ConditionTrue && stepOverdue:
 		next.Status, next.Reason, next.Message = corev1.ConditionFalse, deadlineExceeded, message
 	case changed:
 		next.Message = message

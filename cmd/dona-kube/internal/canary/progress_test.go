@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -61,6 +62,26 @@ func TestRolledBackPodsStayWhileTheyMayBeNeeded(t *testing.T) {
 		w.removable = true
 		if got := len(decideWith(w, c.status, now).remove); got != c.want {
 			t.Errorf("%s with %v: %d pods are removed, want %d", c.replicaSets, c.status, got, c.want)
+		}
+	}
+}
+
+func TestAStallBeforeTheFirstStepKeepsTheDeploymentsDeadline(t *testing.T) {
+	pending := proto.CloneOf(running)
+	pending.Rollout.State, pending.Rollout.Alarm = donav1.RolloutStatus_STATE_PENDING, "deadline"
+	if got := decideWith(build("a:stable:oo b:held:c"), pending, now.Add(time.Minute)).condition; got.Status != corev1.ConditionTrue || !got.LastUpdateTime.Time.Equal(now) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestOnlyAnEmptyReplicaSetIsRetried(t *testing.T) {
+	for created, want := range []int{1, 0} {
+		w := build("a:stable:cc")
+		r := &w.replicaSets[0]
+		r.pods, r.Status.Replicas = nil, int32(created) // the pod cache lags
+		r.Status.Conditions = []appsv1.ReplicaSetCondition{{Type: appsv1.ReplicaSetReplicaFailure, Status: corev1.ConditionTrue, Message: rolledBack}}
+		if got := len(decideWith(w, nil, now).scale); got != want {
+			t.Errorf("with %d pods: got %d resizes, want %d", created, got, want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -119,7 +120,11 @@ func (c *cluster) lossFromKills(namespace, selector, url string) (lost int) {
 	for i := range 4 {
 		p := &ready[i%len(ready)]
 		killed := p.Status.ContainerStatuses[0].ContainerID
-		time.Sleep(3 * time.Second) // for kube-proxy to use every endpoint again
+		routed := regexp.MustCompile(`goto endpoint-\w+-shop/checkout/tcp/http__` + regexp.QuoteMeta(p.Status.PodIP+"/"))
+		c.await("kube-proxy to use the pod", func() (bool, any) {
+			rules := c.run("nft list table ip kube-proxy")
+			return routed.MatchString(rules), rules
+		})
 		c.run("ctr -n k8s.io tasks kill --signal SIGKILL " + strings.TrimPrefix(killed, "containerd://"))
 		c.await("the restart", func() (bool, any) {
 			c.api(http.MethodGet, podPath(p), "", p)

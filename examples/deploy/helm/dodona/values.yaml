@@ -84,7 +84,7 @@ controller:
     admissionPolicy: true
     # Deletes the pods of a rolled-back canary, if the cluster serves ValidatingAdmissionPolicy.
     # By default it is on, unless admissionPolicy is false or the release already runs canaries
-    # without it.
+    # without it. With helm template, it is off by default.
     #   removeRolledBack: true
   resources:
     requests: {cpu: 50m, memory: 128Mi}

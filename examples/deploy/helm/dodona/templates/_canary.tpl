@@ -36,7 +36,10 @@
 {{/* Is empty unless the pods of rolled-back canaries are removed. An upgrade keeps the earlier choice. */}}
 {{- define "dodona.removeRolledBack" -}}
 {{- if and (include "dodona.canary" .) (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy") }}
-{{- $default := dig "admissionPolicy" true .Values.controller.canary }}
+{{- /* In helm template, lookup finds nothing, so every installation would look new. */}}
+{{- $connected := false }}
+{{- range .Values.services }}{{ $connected = or $connected (lookup "v1" "Namespace" "" .namespace) }}{{ end }}
+{{- $default := and $connected (dig "admissionPolicy" true .Values.controller.canary) }}
 {{- range lookup "apps/v1" "Deployment" .Release.Namespace (print (include "dodona.name" .) "-controller") | dig "spec" "template" "spec" "containers" list }}
 {{- if and (has "--canary" .args) (not (has "--remove-rolled-back" .args)) }}{{ $default = false }}{{ end }}
 {{- end }}
