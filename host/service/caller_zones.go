@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/store"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -16,22 +15,8 @@ const maxCallerZones = 64
 
 func zonesKey(service string) string { return "svc/" + service + "/zones" }
 
-// zoneCalls counts calls by their caller's zone.
-type zoneCalls map[string]uint64
-
-func (z *zoneCalls) add(zone string, calls []*donav1.CallOutcome) {
-	if zone == "" || len(calls) == 0 {
-		return
-	}
-	var n uint64
-	for _, c := range calls {
-		n += uint64(max(c.Count, 1))
-	}
-	increment((*map[string]uint64)(z), zone, n)
-}
-
-// write adds the calls to the service's rolling window.
-func (z zoneCalls) write(tx store.Tx, service string) error {
+// countZones adds calls, by their caller's zone, to the service's rolling window.
+func countZones(tx store.Tx, service string, z map[string]uint64) error {
 	if len(z) == 0 {
 		return nil
 	}
@@ -63,7 +48,10 @@ func callerZones(tx store.ReadTx, service string) (requests map[string]uint64, e
 	_, err = loadDerived(tx, zonesKey(service), &record)
 	for zone, calls := range record.Zones {
 		if n := recentCalls(calls, tx.Now()).requests; n > 0 {
-			increment(&requests, zone, n)
+			if requests == nil {
+				requests = map[string]uint64{}
+			}
+			requests[zone] = n
 		}
 	}
 	return requests, err

@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -154,4 +155,11 @@ func (p *Plane) recount(tx store.ReadTx, service string, head *statev1.ServiceHe
 	}
 	head.EncodedBytes = uint64(bytes)
 	return nil
+}
+
+func ignoreDamage(err error) error {
+	if errors.Is(err, store.ErrDamaged) {
+		return nil
+	}
+	return err
 }

@@ -5,21 +5,18 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/reports"
+	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
-	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/store"
 )
 
 const (
 	exposureSeconds = 60   // how far back the window of the status looks
 	maxTallies      = 64   // of one flag, those of the newest versions
 	maxShown        = 1000 // rows of one status, the largest
-	maxChained      = 100  // of one entry, the largest
 
 	lastUsePrecision = time.Minute    // saves a write per flag and report
 	typeErrorMemory  = 24 * time.Hour // the count restarts after this long without one
@@ -28,70 +25,14 @@ const (
 func exposureIndex(service string) string     { return "exp/" + service }
 func exposureKey(service, flag string) string { return "exp/" + service + "/" + flag }
 
-// seen is what a request saw of a flag: that it was looked at, never by whom.
-type seen struct {
-	flag, variant string
-	reason        donav1.Reason
-	version       uint64
-}
-
-func compareSeen(a, b seen) int {
-	return cmp.Or(cmp.Compare(a.flag, b.flag), cmp.Compare(a.variant, b.variant),
-		cmp.Compare(a.reason, b.reason), cmp.Compare(a.version, b.version))
-}
-
-// sighting is one exposure of a batch, to the second.
-type sighting struct {
-	seen
-	second int64
-}
-
-// exposureDetail writes counts as columns: the n-th value of each list belongs to
-// the n-th tuple. What is not among the largest is summed up.
-func exposureDetail(sums map[seen]uint64) map[string]string {
-	rows, others := largest(sums, maxChained, compareSeen)
-	var flags, variants, reasons, versions, counts []string
-	for _, s := range rows {
-		flags, variants = append(flags, s.flag), append(variants, s.variant)
-		reasons = append(reasons, reasonWords[s.reason])
-		versions = append(versions, strconv.FormatUint(s.version, 10))
-		counts = append(counts, strconv.FormatUint(sums[s], 10))
-	}
-	d := map[string]string{
-		"flag": audit.Value(flags), "variant": audit.Value(variants), "reason": audit.Value(reasons),
-		"config_version": audit.Value(versions), "count": audit.Value(counts),
-	}
-	if len(others) > 0 {
-		var sum uint64
-		for _, s := range others {
-			sum += sums[s]
-		}
-		d["others"], d["others_count"] = strconv.Itoa(len(others)), strconv.FormatUint(sum, 10)
-	}
-	return d
-}
-
-// largest returns the keys with the n largest counts, sorted, and the others.
-// Equal counts are told apart by the order of their keys.
-func largest[K comparable](counts map[K]uint64, n int, compare func(a, b K) int) (keys, others []K) {
-	keys = slices.SortedFunc(maps.Keys(counts), func(a, b K) int {
-		return cmp.Or(cmp.Compare(counts[b], counts[a]), compare(a, b))
-	})
-	if len(keys) > n {
-		keys, others = keys[:n], keys[n:]
-	}
-	slices.SortFunc(keys, compare)
-	return keys, others
-}
-
 // addExposures adds the exposures of the last minute, the time of use and type errors to the
 // records of the flags in uses. Unknown flags are skipped, so there are no more records than flags.
-func addExposures(tx store.Tx, service string, counts map[sighting]uint64, uses map[string]uint64, wall time.Time) error {
+func addExposures(tx store.Tx, service string, counts map[reports.Exposure]uint64, uses map[string]uint64, wall time.Time) error {
 	oldest := wall.Unix() - exposureSeconds
-	byFlag := map[string][]sighting{}
+	byFlag := map[string][]reports.Exposure{}
 	for s := range counts {
-		if s.second > oldest {
-			byFlag[s.flag] = append(byFlag[s.flag], s)
+		if s.Second > oldest {
+			byFlag[s.Flag] = append(byFlag[s.Flag], s)
 		}
 	}
 	flags, err := existingFlags(tx, service, slices.Sorted(maps.Keys(uses)))
@@ -113,8 +54,8 @@ func addExposures(tx store.Tx, service string, counts map[sighting]uint64, uses 
 		}
 		newest := wall.Unix()
 		for _, s := range byFlag[flag] {
-			addAt(tally(&w, s.seen), s.second, counts[s])
-			newest = max(newest, s.second)
+			addAt(tally(&w, s.Evaluation), s.Second, counts[s])
+			newest = max(newest, s.Second)
 		}
 		trim(&w, oldest)
 		if err := tx.IndexPut(exposureIndex(service), flag, uint64(newest)); err != nil {
@@ -185,13 +126,17 @@ func (p *Plane) FlagDetails(tx store.ReadTx, flags []*statev1.FlagState, wall ti
 	return details, nil
 }
 
-// tally returns the row of what was seen, making it when needed.
-func tally(w *statev1.ExposureWindow, s seen) *statev1.ExposureTally {
-	at, found := slices.BinarySearchFunc(w.Tallies, s, func(t *statev1.ExposureTally, s seen) int {
-		return compareSeen(seen{s.flag, t.Variant, t.Reason, t.ConfigVersion}, s)
+func evaluationOf(flag string, t *statev1.ExposureTally) reports.Evaluation {
+	return reports.Evaluation{Flag: flag, Variant: t.Variant, Reason: t.Reason, Version: t.ConfigVersion}
+}
+
+// tally returns the row of an evaluation, and adds it if it is missing.
+func tally(w *statev1.ExposureWindow, s reports.Evaluation) *statev1.ExposureTally {
+	at, found := slices.BinarySearchFunc(w.Tallies, s, func(t *statev1.ExposureTally, s reports.Evaluation) int {
+		return evaluationOf(s.Flag, t).Compare(s)
 	})
 	if !found {
-		w.Tallies = slices.Insert(w.Tallies, at, &statev1.ExposureTally{Variant: s.variant, Reason: s.reason, ConfigVersion: s.version})
+		w.Tallies = slices.Insert(w.Tallies, at, &statev1.ExposureTally{Variant: s.Variant, Reason: s.Reason, ConfigVersion: s.Version})
 	}
 	return w.Tallies[at]
 }
@@ -216,7 +161,7 @@ func trim(w *statev1.ExposureWindow, oldest int64) {
 		return
 	}
 	inOrder := func(a, b *statev1.ExposureTally) int {
-		return compareSeen(seen{"", a.Variant, a.Reason, a.ConfigVersion}, seen{"", b.Variant, b.Reason, b.ConfigVersion})
+		return evaluationOf("", a).Compare(evaluationOf("", b))
 	}
 	slices.SortFunc(w.Tallies, func(a, b *statev1.ExposureTally) int {
 		return cmp.Or(cmp.Compare(b.ConfigVersion, a.ConfigVersion), inOrder(a, b))
@@ -245,7 +190,7 @@ func (p *Plane) Exposures(tx store.ReadTx, service string, wall time.Time) ([]*d
 	if err := store.Fetch(tx, flags, func(flag string) string { return exposureKey(service, flag) }); err != nil {
 		return nil, err
 	}
-	sums := map[seen]uint64{}
+	sums := map[reports.Evaluation]uint64{}
 	for _, f := range flags {
 		var w statev1.ExposureWindow
 		_, err := store.Load(tx, exposureKey(service, f.Member), &w)
@@ -258,15 +203,15 @@ func (p *Plane) Exposures(tx store.ReadTx, service string, wall time.Time) ([]*d
 		for _, t := range w.Tallies {
 			for i, second := range t.Seconds {
 				if second > oldest {
-					sums[seen{f.Member, t.Variant, t.Reason, t.ConfigVersion}] += t.Counts[i]
+					sums[evaluationOf(f.Member, t)] += t.Counts[i]
 				}
 			}
 		}
 	}
-	rows, _ := largest(sums, maxShown, compareSeen)
+	rows, _ := reports.MostFrequent(sums, maxShown)
 	out := make([]*donav1.ExposureCount, 0, len(rows))
 	for _, s := range rows {
-		out = append(out, &donav1.ExposureCount{Flag: s.flag, Variant: s.variant, Reason: s.reason, ConfigVersion: s.version, Count: sums[s]})
+		out = append(out, &donav1.ExposureCount{Flag: s.Flag, Variant: s.Variant, Reason: s.Reason, ConfigVersion: s.Version, Count: sums[s]})
 	}
 	return out, nil
 }

@@ -18,7 +18,7 @@ import (
 const (
 	// maxLastResort limits a service's silent endpoints and, separately, the unhealthy
 	// and terminating ones that a snapshot offers.
-	maxLastResort    = 256
+	maxLastResort    = lastresort.MaxEndpoints
 	lastResortWeight = 100
 )
 

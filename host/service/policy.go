@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/limits"
@@ -284,4 +285,18 @@ func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	}
 	slices.SortFunc(parts, strings.Compare)
 	return parts
+}
+
+func checkReporters(req *donav1.SetServicePolicyRequest) error {
+	if req.ClearReporters && len(req.Reporters) > 0 {
+		return refusal.Field("clear_reporters", "cannot be combined with reporters")
+	}
+	if len(req.Reporters) > limits.ConsumersPerService {
+		return refusal.Field("reporters", "has %d names: the limit is %d", len(req.Reporters), limits.ConsumersPerService)
+	}
+	var err error
+	for i, name := range req.Reporters {
+		err = cmp.Or(err, refusal.Check(fmt.Sprintf("reporters[%d]", i), limits.Service(name)))
+	}
+	return err
 }

@@ -12,7 +12,8 @@ import (
 // RecordXDSCallers adds actors, by service, to the next audit summary as callers that
 // report no decisions. It skips services that do not exist or whose chain is corrupt.
 func (p *Plane) RecordXDSCallers(ctx context.Context, actors map[string][]string) error {
-	for services := range slices.Chunk(slices.Sorted(maps.Keys(actors)), servicesPerStatsTx) {
+	const servicesPerTx = 16
+	for services := range slices.Chunk(slices.Sorted(maps.Keys(actors)), servicesPerTx) {
 		var keys []string
 		for _, service := range services {
 			keys = append(append(keys, headKey(service)), audit.PendingKeys(service, p.host)...)

@@ -13,6 +13,9 @@ import (
 // InUseFor is how long a successful call shows that a last resort is serving.
 const InUseFor = time.Minute
 
+// MaxEndpoints limits a service's silent endpoints.
+const MaxEndpoints = 256
+
 // Key is the key of a service's record.
 func Key(service string) string { return "svc/" + service + "/lastresort" }
 

@@ -1,4 +1,4 @@
-package service
+package reports
 
 import (
 	"context"
@@ -27,8 +27,8 @@ const (
 	maxWaitingItems = 300_000
 )
 
-// reportQueue is the scheduling state of Reports.
-type reportQueue struct {
+// queue is the scheduling state of an Ingester.
+type queue struct {
 	measuring  sync.Map // set of services with a running rollout
 	summarized sync.Map // set of services without per-batch entries
 
@@ -39,17 +39,17 @@ type reportQueue struct {
 	hintsSince    time.Time // of the two sets
 	busyUntil     time.Time
 	waitingItems  int
-	queue         []*report
-	buffered      map[string]*mergedStats
+	reports       []*report
+	buffered      map[string]*Stats
 	bufferedItems int
 
 	reportsWaiting, groupFull   chan struct{}
 	statsWaiting, statsHalfFull chan struct{}
 }
 
-func newReportQueue() *reportQueue {
-	return &reportQueue{
-		reporters: map[string]bool{}, buffered: map[string]*mergedStats{},
+func newQueue() *queue {
+	return &queue{
+		reporters: map[string]bool{}, buffered: map[string]*Stats{},
 		reportsWaiting: make(chan struct{}, 1), groupFull: make(chan struct{}, 1),
 		statsWaiting: make(chan struct{}, 1), statsHalfFull: make(chan struct{}, 1),
 	}
@@ -67,7 +67,7 @@ func errOverloaded() error {
 }
 
 // admit sheds a report, queues it, or leaves it for the caller to commit.
-func (q *reportQueue) admit(r *report) (queued bool, err error) {
+func (q *queue) admit(r *report) (queued bool, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := time.Now()
@@ -97,15 +97,15 @@ func (q *reportQueue) admit(r *report) (queued bool, err error) {
 	if !q.running || now.After(q.busyUntil) {
 		return false, nil
 	}
-	q.queue = append(q.queue, r)
+	q.reports = append(q.reports, r)
 	signal(q.reportsWaiting)
-	if len(q.queue) >= maxGroupReports || q.waitingItems >= maxGroupItems {
+	if len(q.reports) >= maxGroupReports || q.waitingItems >= maxGroupItems {
 		signal(q.groupFull)
 	}
 	return true, nil
 }
 
-func (q *reportQueue) finish(group []*report) {
+func (q *queue) finish(group []*report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, r := range group {
@@ -115,12 +115,12 @@ func (q *reportQueue) finish(group []*report) {
 }
 
 // nextGroup dequeues reports. Urgent ones come first, for up to half of a group.
-func (q *reportQueue) nextGroup() (group []*report) {
+func (q *queue) nextGroup() (group []*report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	items := 0
 	take := func(urgentOnly bool, share int) {
-		q.queue = slices.DeleteFunc(q.queue, func(r *report) bool {
+		q.reports = slices.DeleteFunc(q.reports, func(r *report) bool {
 			if urgentOnly && !r.urgent || len(group) >= maxGroupReports/share || items >= maxGroupItems/share {
 				return false
 			}
@@ -130,7 +130,7 @@ func (q *reportQueue) nextGroup() (group []*report) {
 	}
 	take(true, 2)
 	take(false, 1)
-	if len(q.queue) > 0 {
+	if len(q.reports) > 0 {
 		signal(q.reportsWaiting)
 		signal(q.groupFull)
 	}
@@ -139,7 +139,7 @@ func (q *reportQueue) nextGroup() (group []*report) {
 
 // Run commits reports in groups while many clients are reporting, until ctx ends.
 // Without it, every report is a transaction of its own.
-func (r *Reports) Run(ctx context.Context) error {
+func (r *Ingester) Run(ctx context.Context) error {
 	setRunning := func(running bool) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -185,7 +185,7 @@ func awaitBatch(ctx context.Context, work, full <-chan struct{}, delay time.Dura
 
 // commitGroup keeps best-effort reports apart, because a store that rejects durable
 // writes can still accept them.
-func (r *Reports) commitGroup(ctx context.Context, group []*report) {
+func (r *Ingester) commitGroup(ctx context.Context, group []*report) {
 	for _, d := range []store.Durability{store.Soft, store.Hard} {
 		if some := slices.DeleteFunc(slices.Clone(group), func(one *report) bool { return one.durability != d }); len(some) > 0 {
 			r.commit(ctx, some, true)

@@ -1,4 +1,4 @@
-package service
+package reports
 
 import (
 	"cmp"
@@ -6,12 +6,13 @@ import (
 	"strings"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/lastresort"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/routename"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 // serviceItems are the valid items of one report about one service. They are validated
@@ -96,13 +97,13 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 	}
 	for _, u := range b.FlagUses { // never counted as dropped
-		if checkFlagNames(u.GetService(), u.GetFlag()) == nil {
+		if limits.Service(u.GetService()) == nil && limits.Name(strings.TrimPrefix(u.GetFlag(), flagrule.SegmentPrefix)) == nil {
 			selectService(u.Service)
 			s.uses = append(s.uses, u)
 		}
 	}
 	for _, p := range b.RoutingProblems { // likewise
-		if len(p.GetClosedEndpoints()) <= maxLastResort {
+		if len(p.GetClosedEndpoints()) <= lastresort.MaxEndpoints {
 			selectService(p.GetService())
 			s.problems = p
 		}
@@ -138,8 +139,6 @@ func (s *serviceItems) entryGroups(all bool) (groups map[decision]uint64) {
 func violation(e *donav1.AuditEvent) bool {
 	return e.Decision == donav1.AuditEvent_DECISION_ALLOW && len(e.AllowedRegions) > 0 && !slices.Contains(e.AllowedRegions, e.EndpointRegion)
 }
-
-func seenIn(e *donav1.Exposure) seen { return seen{e.Flag, e.Variant, e.Reason, e.ConfigVersion} }
 
 func increment[K comparable](counts *map[K]uint64, key K, n uint64) {
 	if *counts == nil {
@@ -190,18 +189,4 @@ func validDecision(e *donav1.AuditEvent) bool {
 		limits.OptionalName(e.EndpointRegion) == nil &&
 		(e.RuleId == "" || limits.ID(e.RuleId) == nil) &&
 		limits.Text(e.RequestId, limits.RequestIDLen) == nil && uint64(e.Count) <= limits.CountPerItem
-}
-
-// reasonWords has each reason as the audit log spells it.
-var reasonWords = func() map[donav1.Reason]string {
-	words := map[donav1.Reason]string{}
-	for value, name := range donav1.Reason_name {
-		words[donav1.Reason(value)] = word(name, "REASON_")
-	}
-	return words
-}()
-
-// word is an enum value as people and logs write it: allow for DECISION_ALLOW.
-func word(name, prefix string) string {
-	return strings.ToLower(strings.TrimPrefix(name, prefix))
 }

@@ -1,4 +1,4 @@
-package service
+package reports
 
 import (
 	"errors"
@@ -18,7 +18,7 @@ import (
 
 // reportTx is one run of the transaction that counts a group of reports.
 type reportTx struct {
-	*Reports
+	*Ingester
 	tx        store.Tx
 	grouped   bool // statistics are merged, and may be written later
 	storeFull bool // only counters may be written, no audit entries
@@ -27,10 +27,9 @@ type reportTx struct {
 
 // reportedService is the state of one service that all reports of a group share.
 type reportedService struct {
-	head     *statev1.ServiceHead  // nil if the service is unknown or corrupt
-	policy   *donav1.ServicePolicy // nil if it is corrupt
-	loaded   bool                  // pending and perBatch are set
-	pending  *audit.Pending        // nil if the chain is corrupt
+	Service
+	loaded   bool           // pending and perBatch are set
+	pending  *audit.Pending // nil if the chain is corrupt
 	perBatch bool
 	stats    []stats // not written yet
 
@@ -73,12 +72,9 @@ func (t *reportTx) prefetch(group []*report) error {
 			if limits.Service(items.service) != nil {
 				continue
 			}
-			keys = append(keys, headKey(items.service), policyKey(items.service))
-			if !r.by.owns(items.service) {
-				keys = append(keys, sharedKey(items.service))
-			}
+			keys = append(keys, t.o.Services.Keys(items.service, !r.by.owns(items.service))...)
 			if items.audited > 0 {
-				keys = append(keys, audit.PendingKeys(items.service, t.plane.host)...)
+				keys = append(keys, audit.PendingKeys(items.service, t.o.Host)...)
 			}
 		}
 	}
@@ -131,22 +127,17 @@ func (t *reportTx) service(by Reporter, name string) (*reportedService, error) {
 		s = &reportedService{}
 		t.services[name] = s
 		if limits.Service(name) == nil {
-			head := new(statev1.ServiceHead)
-			if version, err := load(t.tx, headKey(name), head); ignoreDamage(err) != nil {
+			var err error
+			if s.Service, err = t.o.Services.Load(t.tx, name); err != nil {
 				return nil, err
-			} else if version != 0 {
-				s.head = head
-				if s.policy, err = t.plane.Policy(t.tx, name); ignoreDamage(err) != nil {
-					return nil, err
-				}
 			}
 		}
 	}
-	if s.head == nil {
+	if s.Head == nil {
 		return nil, nil
 	}
 	if !by.owns(name) {
-		if shared, err := t.plane.Shared(t.tx, name); err != nil || !consumes(shared, by.Service) {
+		if shared, err := t.o.Services.SharedWith(t.tx, name, by.Service); err != nil || !shared {
 			return nil, ignoreDamage(err)
 		}
 	}
@@ -161,16 +152,16 @@ func ignoreDamage(err error) error {
 }
 
 func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
-	kept := stats{calls: ofKnownVariants(s.head, items.calls), abandoned: ofKnownVariants(s.head, items.abandoned), exposures: items.exposures, uses: items.uses, zone: items.zone}
+	kept := stats{calls: ofKnownVariants(s.Head, items.calls), abandoned: ofKnownVariants(s.Head, items.abandoned), exposures: items.exposures, uses: items.uses, zone: items.zone}
 	r.result.dropped += uint32(items.size() - kept.size())
 	seen := s.seen(r, items, kept)
 	r.result.seen = append(r.result.seen, seen)
 	if closed := items.problems.GetClosedEndpoints(); len(closed) > 0 && !seen.Ignored {
-		if err := t.plane.dropClosed(t.tx, items.service, closed); ignoreDamage(err) != nil {
+		if err := t.o.Services.DropClosed(t.tx, items.service, closed); ignoreDamage(err) != nil {
 			return err
 		}
 	}
-	kept.calls, kept.abandoned = s.heard(kept.calls), s.heard(kept.abandoned)
+	kept.calls, kept.abandoned = s.countedCalls(kept.calls), s.countedCalls(kept.abandoned)
 	for _, u := range items.uses {
 		s.typeErrors += uint64(u.TypeErrors)
 	}
@@ -182,7 +173,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			kept.exposures = nil
 		}
 	}
-	if t.rollouts != nil && len(items.open) > 0 && (r.by.Service == "" || s.hears(r.by.Service)) {
+	if t.rollouts != nil && len(items.open) > 0 && (r.by.Service == "" || s.countsCaller(r.by.Service)) {
 		if err := t.rollouts.ReportOpen(t.tx, items.service, r.by.Name(r.id), items.open); errors.Is(err, store.ErrDamaged) {
 			r.result.dropped += uint32(len(items.open))
 		} else if err != nil {
@@ -211,10 +202,10 @@ func ofKnownVariants(head *statev1.ServiceHead, calls []*donav1.CallOutcome) []*
 // audit records a report's decisions, exposures and gaps, as counts or as entries.
 func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap uint64) (recorded bool, err error) {
 	if !s.loaded {
-		if s.pending, err = t.plane.audit.Pending(t.tx, items.service, t.plane.host); ignoreDamage(err) != nil {
+		if s.pending, err = t.o.Audit.Pending(t.tx, items.service, t.o.Host); ignoreDamage(err) != nil {
 			return false, err
 		}
-		s.loaded, s.perBatch = true, s.policy.GetAuditPerBatch() && !t.storeFull
+		s.loaded, s.perBatch = true, s.Policy.GetAuditPerBatch() && !t.storeFull
 		if s.perBatch {
 			t.summarized.Delete(items.service)
 		} else if !t.storeFull {
@@ -229,10 +220,10 @@ func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap
 		counts = new(audit.Counts) // added below, if there is room
 	}
 	var entries []audit.Entry
-	var exposures map[seen]uint64
+	var exposures map[Evaluation]uint64
 	for _, e := range items.exposures {
 		if n := uint64(max(e.Count, 1)); s.perBatch {
-			increment(&exposures, seenIn(e), n)
+			increment(&exposures, evaluationOf(e), n)
 		} else {
 			counts.Exposure(e.Flag, e.Variant, reasonWords[e.Reason], e.ConfigVersion, n)
 		}
@@ -266,7 +257,7 @@ func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap
 	}
 	for _, e := range entries {
 		e.Actor = r.by.Actor
-		if err := t.plane.audit.Append(t.tx, items.service, e); err != nil {
+		if err := t.o.Audit.Append(t.tx, items.service, e); err != nil {
 			return false, err
 		}
 	}

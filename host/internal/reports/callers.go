@@ -1,15 +1,11 @@
-package service
+package reports
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/callers"
-	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -27,37 +23,23 @@ func attributed(calls []*donav1.CallOutcome, by Reporter) []*donav1.CallOutcome 
 	return named
 }
 
-// hears reports whether a caller's reports count toward the service's statistics.
-func (s *reportedService) hears(caller string) bool {
-	reporters := s.policy.GetReporters()
+// countsCaller reports whether a caller's reports count toward the service's statistics.
+func (s *reportedService) countsCaller(caller string) bool {
+	reporters := s.Policy.GetReporters()
 	return len(reporters) == 0 || slices.Contains(reporters, caller)
 }
 
-// heard omits the calls of callers that the policy does not list as reporters.
-func (s *reportedService) heard(calls []*donav1.CallOutcome) []*donav1.CallOutcome {
-	if len(s.policy.GetReporters()) == 0 {
+// countedCalls omits the calls of callers that the policy does not list as reporters.
+func (s *reportedService) countedCalls(calls []*donav1.CallOutcome) []*donav1.CallOutcome {
+	if len(s.Policy.GetReporters()) == 0 {
 		return calls
 	}
-	return slices.DeleteFunc(slices.Clone(calls), func(c *donav1.CallOutcome) bool { return !s.hears(c.CallerService) })
-}
-
-func checkReporters(req *donav1.SetServicePolicyRequest) error {
-	if req.ClearReporters && len(req.Reporters) > 0 {
-		return refusal.Field("clear_reporters", "cannot be combined with reporters")
-	}
-	if len(req.Reporters) > limits.ConsumersPerService {
-		return refusal.Field("reporters", "has %d names: the limit is %d", len(req.Reporters), limits.ConsumersPerService)
-	}
-	var err error
-	for i, name := range req.Reporters {
-		err = cmp.Or(err, refusal.Check(fmt.Sprintf("reporters[%d]", i), limits.Service(name)))
-	}
-	return err
+	return slices.DeleteFunc(slices.Clone(calls), func(c *donav1.CallOutcome) bool { return !s.countsCaller(c.CallerService) })
 }
 
 // unattended reports whether this host could not roll back the service's canary.
-func (r *Reports) unattended(service string) bool {
-	rollouts, ok := r.counter.(interface{ Unattended(service string) bool })
+func (r *Ingester) unattended(service string) bool {
+	rollouts, ok := r.o.Counter.(interface{ Unattended(service string) bool })
 	return ok && rollouts.Unattended(service)
 }
 
@@ -71,7 +53,7 @@ func (s *reportedService) seen(r *report, items *serviceItems, kept stats) calle
 		caller = calls[0].CallerService
 	}
 	return callers.Report{
-		Service: items.service, ID: r.by.Name(r.id), Caller: caller, Ignored: (caller != "" || len(calls) > 0) && !s.hears(caller),
+		Service: items.service, ID: r.by.Name(r.id), Caller: caller, Ignored: (caller != "" || len(calls) > 0) && !s.countsCaller(caller),
 		Calls: kept.calls, Abandoned: kept.abandoned, Applied: items.applied, Unroutable: items.problems.GetUnroutable(),
 	}
 }

@@ -1,0 +1,86 @@
+package service
+
+import (
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/reports"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// reportRecords implements [reports.Services].
+type reportRecords struct{ *Plane }
+
+func (reportRecords) Keys(service string, sharing bool) []string {
+	keys := []string{headKey(service), policyKey(service)}
+	if sharing {
+		keys = append(keys, sharedKey(service))
+	}
+	return keys
+}
+
+func (r reportRecords) Load(tx store.ReadTx, service string) (reports.Service, error) {
+	head := new(statev1.ServiceHead)
+	version, err := load(tx, headKey(service), head)
+	if version == 0 {
+		return reports.Service{}, ignoreDamage(err)
+	}
+	policy, err := r.Policy(tx, service)
+	return reports.Service{Version: version, Head: head, Policy: policy}, ignoreDamage(err)
+}
+
+func (r reportRecords) SharedWith(tx store.ReadTx, service, caller string) (bool, error) {
+	shared, err := r.Shared(tx, service)
+	return err == nil && consumes(shared, caller), err
+}
+
+func (r reportRecords) DropClosed(tx store.Tx, service string, ids []string) error {
+	return r.dropClosed(tx, service, ids)
+}
+
+func (reportRecords) StatsKeys(service string, s *reports.Stats) []string {
+	keys, listed := []string{headKey(service)}, map[string]bool{"": true}
+	for _, c := range s.Calls {
+		if !listed[c.EndpointId] {
+			listed[c.EndpointId] = true
+			keys = append(keys, endpointKey(service, c.EndpointId), callsKey(service, c.EndpointId))
+		}
+	}
+	for flag := range s.Uses {
+		keys = append(keys, exposureKey(service, flag))
+	}
+	if len(s.Zones) > 0 {
+		keys = append(keys, zonesKey(service))
+	}
+	return keys
+}
+
+func (r reportRecords) WriteCalls(tx store.Tx, service string, calls []*donav1.CallOutcome) error {
+	if err := noteLastResortCalls(tx, service, calls); err != nil {
+		return err
+	}
+	sums := map[string]*Calls{}
+	for _, c := range calls {
+		sum := sums[c.EndpointId]
+		if sum == nil {
+			sum = &Calls{}
+			sums[c.EndpointId] = sum
+		}
+		sum.Add(c)
+	}
+	delete(sums, "")
+	for id, sum := range sums {
+		if err := r.CountCalls(tx, service, id, *sum); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (reportRecords) WriteUsage(tx store.Tx, service string, s *reports.Stats, wall time.Time) error {
+	if err := countZones(tx, service, s.Zones); err != nil {
+		return err
+	}
+	return addExposures(tx, service, s.Exposures, s.Uses, wall)
+}
