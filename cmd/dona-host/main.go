@@ -10,11 +10,11 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"runtime/debug"
 	"strings"
 	"syscall"
 
 	"github.com/dodona-project/dodona/builtin"
+	"github.com/dodona-project/dodona/cmd/internal/gctune"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
@@ -35,15 +35,18 @@ const (
 	exitInterrupted = 130
 )
 
-// gcPercent is below Go's default of 100, because the stacks of idle streams count towards
-// the heap's growth target and are about as large as the live heap.
-const gcPercent = 80
+// gcPercent lets a small or busy host grow by 80% between collections. A large one, whose
+// memory is mostly idle streams, grows by as little as 30%.
+func gcPercent(live, garbageRate float64) int {
+	const minAllowance, minSeconds = 48 << 20, 1.5
+	return int(min(max(100*max(minAllowance, minSeconds*garbageRate)/live, 30), 80))
+}
 
 func main() {
 	builtin.Dispatch() // a plugin's process never gets past this line
 	pid1.Supervise()
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
+		gctune.Start(context.Background(), gcPercent)
 	}
 	os.Exit(logqueue.Run(func(stderr io.Writer) int { return run(os.Args[1:], os.Environ(), os.Stdout, stderr) }))
 }
