@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -88,7 +89,8 @@ type Controller struct {
 	starting   sync.Map                          // services whose automatic rollout is being started, or waits for a retry
 	wake       chan struct{}                     // one slot: look again now
 	live       atomic.Pointer[map[string]string] // rollout IDs by service, at the last tick
-	unattended sync.Map                          // services whose canary could not have been rolled back at the last tick
+	watched    atomic.Pointer[watchList]
+	unattended sync.Map // services whose canary could not have been rolled back at the last tick
 
 	mu     sync.Mutex
 	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
@@ -172,8 +174,10 @@ const (
 func (c *Controller) round(ctx context.Context, only scope) {
 	var live, unverified []store.Entry
 	var pending []string
+	var revision uint64
 	err := c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		var errs [3]error // continuing after a cache miss lets a remote store batch the reads
+		revision = tx.Revision()
 		unverified, errs[0] = tx.Scan(verifyIndex, 0, store.MaxScore, 0)
 		live, errs[1] = tx.Scan(liveIndex, 0, store.MaxScore, 0)
 		if c.variants != nil {
@@ -186,6 +190,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 		return
 	}
 	c.metrics.live.Set(float64(len(live)))
+	c.watched.Store(newWatchList(revision, slices.Concat(live, unverified), pending))
 	running, alarms := map[string]string{}, map[string]string{}
 	for _, e := range live {
 		if ctx.Err() != nil {

@@ -24,6 +24,30 @@ func (c *Controller) WasMeasuring(service string) (found bool) {
 	return found
 }
 
+// watchList has the services whose calls the controller evaluated at a store revision.
+type watchList struct {
+	revision uint64
+	services map[string]bool
+}
+
+func newWatchList(revision uint64, rollouts []store.Entry, pending []string) *watchList {
+	w := &watchList{revision, map[string]bool{}}
+	for _, e := range rollouts {
+		w.services[e.Member] = true
+	}
+	for _, service := range pending {
+		w.services[service] = true
+	}
+	return w
+}
+
+// Idle reports whether a service has no rollout, standby or unverified rollback. It does not
+// read the store, and returns false for a snapshot version that is newer than the last tick.
+func (c *Controller) Idle(service string, version uint64) bool {
+	w := c.watched.Load()
+	return w != nil && version <= w.revision && !w.services[service]
+}
+
 // ReportKeys lists the records that Report reads for these variants, for prefetching.
 func (c *Controller) ReportKeys(service string, variants []string) []string {
 	keys := []string{recordKey(service)}

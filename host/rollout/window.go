@@ -59,6 +59,10 @@ func report(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.
 			h.Abandoned = addAt(h.Abandoned, bucketOf(call.GetLatencyUs()), countOf(call))
 		} else if call.GetLoadReport() {
 			recordUntimed(h, countOf(call), call.GetSuccess())
+		} else if counts := call.GetLatencyCounts(); len(counts) > 0 && len(counts) == len(call.LatenciesUs) {
+			for i, latency := range call.LatenciesUs {
+				record(h, latency, uint64(counts[i]), statuses.succeeded(call))
+			}
 		} else {
 			record(h, call.GetLatencyUs(), countOf(call), statuses.succeeded(call))
 		}

@@ -18,7 +18,11 @@ import (
 // FenceKept is how long a fence outlives its last use.
 const FenceKept = time.Hour
 
-const fenceIndex = "fence"
+const (
+	fenceIndex = "fence"
+	// fenceIndexPrecision saves most reports a write to the index.
+	fenceIndexPrecision = 10 * time.Minute
+)
 
 // FenceKind says what a report is to the ones before it.
 type FenceKind int
@@ -67,7 +71,7 @@ func Fence(tx store.Tx, reporter string, sequence uint64, digest [sha256.Size]by
 	}); err != nil {
 		return FenceResult{}, err
 	}
-	if version != 0 && now/fencePause.Milliseconds() == have.GetLastUsedMs()/fencePause.Milliseconds() {
+	if version != 0 && now/fenceIndexPrecision.Milliseconds() == have.GetLastUsedMs()/fenceIndexPrecision.Milliseconds() {
 		return res, nil // the index is precise enough for the sweep
 	}
 	return res, tx.IndexPut(fenceIndex, reporter, uint64(now))

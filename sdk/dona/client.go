@@ -82,11 +82,12 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.reporter = report.New(report.Config{
-		Send:     c.sendReport,
-		Caller:   o.callerService,
-		Interval: o.interval,
-		Random:   o.random,
-		Log:      o.log,
+		Send:        c.sendReport,
+		Caller:      o.callerService,
+		Interval:    o.interval,
+		AcceptDelay: !o.fixedInterval,
+		Random:      o.random,
+		Log:         o.log,
 	})
 	return c, nil
 }

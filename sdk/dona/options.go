@@ -32,6 +32,7 @@ type options struct {
 	callerRegion  string
 	callerZone    string
 	interval      time.Duration
+	fixedInterval bool
 	log           *slog.Logger
 	observer      Observer // nil = nobody
 	outliers      OutlierConfig
@@ -77,8 +78,11 @@ func WithCaller(service, region string) Option {
 // as same-zone. The default is $DONA_ZONE. Empty means no zone.
 func WithZone(zone string) Option { return func(o *options) { o.callerZone = zone } }
 
-// WithReportInterval sets how often outcomes are sent. The default is 1 s, the minimum 10 ms.
-func WithReportInterval(d time.Duration) Option { return func(o *options) { o.interval = d } }
+// WithReportInterval sets how often outcomes are sent; the minimum is 10 ms. Without it the
+// interval is 1 s, and a busy host can extend that to 15 s while it needs no prompt reports.
+func WithReportInterval(d time.Duration) Option {
+	return func(o *options) { o.interval, o.fixedInterval = d, true }
+}
 
 // WithLogger sets the logger. By default the client does not log.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }

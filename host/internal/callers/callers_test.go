@@ -169,3 +169,33 @@ func TestCallerThatMissedARelease(t *testing.T) {
 		}
 	})
 }
+
+func TestDelayedCallersAreNoOutage(t *testing.T) {
+	for _, sameHost := range []bool{true, false} {
+		twoHosts(t, func(t *testing.T, a, b *Tracker) {
+			if sameHost {
+				b = a
+			}
+			healthy := calls(300, 0)
+			healthy.ID, healthy.Delay = "healthy", 15*time.Second
+			for second := range 46 {
+				if second%15 == 0 {
+					b.Observe(healthy)
+				}
+				a.Observe(calls(0, 5))
+				time.Sleep(time.Second)
+				if got := a.Alarms(); len(got) > 0 {
+					t.Fatalf("got %q after %d s with one broken caller", got, second)
+				}
+			}
+			healthy.Calls = calls(0, 20).Calls
+			for range 14 {
+				b.Observe(healthy)
+				time.Sleep(time.Second)
+			}
+			if len(b.Alarms()) == 0 {
+				t.Error("no alarm after 14 s of failures at the delayed caller")
+			}
+		})
+	}
+}

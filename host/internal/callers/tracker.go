@@ -36,6 +36,7 @@ type Report struct {
 	Abandoned  []*donav1.CallOutcome
 	Applied    []*donav1.AppliedConfig
 	Unroutable uint32
+	Delay      time.Duration // for which the reporter will now report only problems
 }
 
 // A Tracker collects this host's reports in memory, and merges them into the store.
@@ -46,6 +47,7 @@ type Tracker struct {
 
 	mu      sync.Mutex
 	pending map[string]*news
+	delayed map[callerKey]delayedCaller
 	outages map[string]*donav1.Outage // of all hosts, as of the last flush; replaced, never changed
 }
 
@@ -57,7 +59,7 @@ type news struct {
 
 // NewTracker returns a tracker, which writes nothing until Run.
 func NewTracker(st store.Store, hostID string, exists func(store.ReadTx, string) (bool, error)) *Tracker {
-	return &Tracker{store: st, hostID: hostID, exists: exists, pending: map[string]*news{}}
+	return &Tracker{store: st, hostID: hostID, exists: exists, pending: map[string]*news{}, delayed: map[callerKey]delayedCaller{}}
 }
 
 // Observe adds a report.
@@ -95,6 +97,7 @@ func (t *Tracker) Observe(r Report) {
 	}
 	if !r.Ignored && counts.Requests > 0 {
 		n.Outage = sum(n.Outage, counts)
+		t.noteDelay(r, counts)
 	}
 }
 
@@ -141,6 +144,7 @@ func (t *Tracker) flush(ctx context.Context) error {
 func (t *Tracker) takeDue(now time.Time) map[string]*statev1.CallerLog {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.addDelayedCalls(now)
 	due := map[string]*statev1.CallerLog{}
 	for service, n := range t.pending {
 		switch {

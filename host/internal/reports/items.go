@@ -167,7 +167,19 @@ func validCall(c *donav1.CallOutcome) bool {
 		(c.CallerService == "" || limits.Service(c.CallerService) == nil) &&
 		limits.Text(c.Code, limits.CodeLen) == nil && limits.Text(c.Route, maxRouteLen) == nil &&
 		limits.Text(c.Sample.GetRoute(), routename.MaxLen) == nil && c.Sample.GetBasisPoints() <= comparison.FullShare &&
-		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem
+		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem && validLatencies(c)
+}
+
+func validLatencies(c *donav1.CallOutcome) bool {
+	const maxLatencies = 512
+	if n := len(c.LatenciesUs); n != len(c.LatencyCounts) || n > maxLatencies {
+		return false
+	}
+	var total uint64
+	for _, n := range c.LatencyCounts {
+		total += uint64(n)
+	}
+	return len(c.LatenciesUs) == 0 || total == uint64(max(c.Count, 1)) && slices.Max(c.LatenciesUs) <= limits.LatencyUs
 }
 
 func validExposure(e *donav1.Exposure) bool {

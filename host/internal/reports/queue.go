@@ -11,12 +11,6 @@ import (
 )
 
 const (
-	// A host is busy for busyFor after busyReporters clients reported within busyWindow.
-	// Counting clients rather than reports keeps one fast client from being delayed.
-	busyReporters = 128
-	busyWindow    = 2 * time.Second
-	busyFor       = 10 * time.Second
-
 	// groupDelay is how long a busy host collects reports for one commit.
 	groupDelay      = 100 * time.Millisecond
 	maxGroupReports = 256
@@ -29,15 +23,15 @@ const (
 
 // queue is the scheduling state of an Ingester.
 type queue struct {
-	measuring  sync.Map // set of services with a running rollout
-	summarized sync.Map // set of services without per-batch entries
+	measuring   sync.Map // set of services with a running rollout
+	summarized  sync.Map // set of services without per-batch entries
+	lastDelayed sync.Map // the time of the last delayed report, by service
 
 	mu            sync.Mutex
 	running       bool
-	reporters     map[string]bool // since windowStart
-	windowStart   time.Time
-	hintsSince    time.Time // of the two sets
-	busyUntil     time.Time
+	busy          crowd     // all reports are committed in groups, not only delayed ones
+	large         crowd     // callers are asked to delay routine reports
+	hintsSince    time.Time // of the three maps
 	waitingItems  int
 	reports       []*report
 	buffered      map[string]*Stats
@@ -49,10 +43,34 @@ type queue struct {
 
 func newQueue() *queue {
 	return &queue{
-		reporters: map[string]bool{}, buffered: map[string]*Stats{},
+		busy:           crowd{size: 128, window: 2 * time.Second, lasts: 10 * time.Second},
+		large:          crowd{size: 32, window: round + 5*time.Second, lasts: 3 * round},
+		buffered:       map[string]*Stats{},
 		reportsWaiting: make(chan struct{}, 1), groupFull: make(chan struct{}, 1),
 		statsWaiting: make(chan struct{}, 1), statsHalfFull: make(chan struct{}, 1),
 	}
+}
+
+// A crowd is present for some time after enough reporters were seen within a window.
+// Counting reporters rather than reports keeps one fast client from being delayed.
+type crowd struct {
+	size          int
+	window, lasts time.Duration
+
+	seen         map[string]bool
+	since, until time.Time
+}
+
+func (c *crowd) add(reporter string, now time.Time) (present bool) {
+	if now.Sub(c.since) > c.window {
+		c.since, c.seen = now, map[string]bool{}
+	}
+	if len(c.seen) < c.size {
+		c.seen[reporter] = true
+	} else {
+		c.until = now.Add(c.lasts)
+	}
+	return !now.After(c.until)
 }
 
 func signal(c chan struct{}) {
@@ -71,20 +89,14 @@ func (q *queue) admit(r *report) (queued bool, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := time.Now()
-	if now.Sub(q.windowStart) > busyWindow {
-		q.windowStart = now
-		clear(q.reporters)
-	}
 	if now.Sub(q.hintsSince) > time.Hour { // forget deleted services
 		q.hintsSince = now
 		q.measuring.Clear()
 		q.summarized.Clear()
+		q.lastDelayed.Clear()
 	}
-	if len(q.reporters) < busyReporters {
-		q.reporters[r.id] = true
-	} else {
-		q.busyUntil = now.Add(busyFor)
-	}
+	grouped := r.delayed || q.busy.add(r.id, now)
+	r.mayDelay = q.large.add(r.id, now)
 	scale := 1
 	if r.urgent {
 		scale = 2
@@ -94,7 +106,7 @@ func (q *queue) admit(r *report) (queued bool, err error) {
 		return false, errOverloaded()
 	}
 	q.waitingItems += r.size
-	if !q.running || now.After(q.busyUntil) {
+	if !q.running || !grouped {
 		return false, nil
 	}
 	q.reports = append(q.reports, r)

@@ -12,6 +12,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"hash/maphash"
 	"slices"
 	"sync"
 	"time"
@@ -45,6 +46,7 @@ type Ingester struct {
 	rollouts   rolloutCounter // o.Counter, if it is one
 	dropped    *prometheus.CounterVec
 	typeErrors *prometheus.CounterVec
+	schedule   schedule
 	*queue
 }
 
@@ -71,7 +73,8 @@ func New(o Options) *Ingester {
 		o.Metrics.MustRegister(dropped, typeErrors)
 	}
 	rollouts, _ := o.Counter.(rolloutCounter)
-	return &Ingester{o: o, rollouts: rollouts, dropped: dropped, typeErrors: typeErrors, queue: newQueue()}
+	return &Ingester{o: o, rollouts: rollouts, dropped: dropped, typeErrors: typeErrors, queue: newQueue(),
+		schedule: schedule{seed: maphash.MakeSeed(), booked: map[int64]int{}}}
 }
 
 // Reporter identifies the sender of a report.
@@ -127,7 +130,7 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 		return nil, nil, err
 	}
 	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(b, r.o.Wall()),
-		size: reportOverhead, durability: store.Soft, done: make(chan struct{})}
+		size: reportOverhead, delayed: b.Delayed, durability: store.Soft, done: make(chan struct{})}
 	if len(b.Audits)+len(b.Exposures) > 0 {
 		one.durability = store.Hard
 	}
@@ -154,7 +157,13 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 		return nil, nil, one.result.err
 	}
 	ack = &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped, ExposureCounts: true}
+	var delay time.Duration
+	if one.mayDelay && b.AcceptsDelay {
+		delay = r.delay(&one.result)
+		ack.DelayMs = uint32((delay + time.Millisecond - 1).Milliseconds())
+	}
 	for _, seen := range one.result.seen {
+		seen.Delay = delay
 		r.o.Observe(seen)
 		if r.measured(seen.Service) && (seen.Ignored || one.result.offTime > 0 || r.unattended(seen.Service)) {
 			ack.UnattendedServices = append(ack.UnattendedServices, seen.Service)
@@ -185,6 +194,8 @@ type report struct {
 	items      []*serviceItems
 	size       int  // in items
 	urgent     bool // a running rollout depends on it
+	delayed    bool // by its sender
+	mayDelay   bool // the host has enough callers to delay their reports
 	durability store.Durability
 
 	result reportResult
@@ -194,6 +205,7 @@ type report struct {
 type reportResult struct {
 	err     error
 	replay  bool
+	watched bool // one of its services is not idle
 	dropped uint32
 	offTime uint32 // of dropped, those with an invalid timestamp
 	applied []*donav1.AppliedConfig
@@ -234,6 +246,9 @@ func (r *Ingester) commit(ctx context.Context, group []*report, grouped bool) {
 	if err == nil {
 		for name, s := range t.services {
 			r.bufferStats(name, s.stats)
+			if s.delayed {
+				r.lastDelayed.Store(name, time.Now())
+			}
 			if s.typeErrors > 0 {
 				r.typeErrors.WithLabelValues(name).Add(float64(s.typeErrors))
 			}

@@ -77,6 +77,12 @@ func (r *Ingester) measured(service string) bool {
 	return found || r.rollouts != nil && r.rollouts.WasMeasuring(service)
 }
 
+// reportedRecently reports whether a service's delayed reports arrive in more than one slot.
+func (r *Ingester) reportedRecently(service string) bool {
+	last, found := r.lastDelayed.Load(service)
+	return found && time.Since(last.(time.Time)) < quietStatsDelay
+}
+
 // statsKeys lists the records that writeStats reads.
 func (r *Ingester) statsKeys(service string, s *Stats) (keys []string) {
 	keys = r.o.Services.StatsKeys(service, s)

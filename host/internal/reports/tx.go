@@ -31,6 +31,7 @@ type reportedService struct {
 	loaded   bool           // pending and perBatch are set
 	pending  *audit.Pending // nil if the chain is corrupt
 	perBatch bool
+	delayed  bool    // a report about it was delayed
 	stats    []stats // not written yet
 
 	typeErrors uint64
@@ -51,7 +52,8 @@ func (t *reportTx) run(group []*report) error {
 				return err
 			}
 		}
-		if t.grouped && t.measured(name) { // a rollout must see its calls without delay
+		// A rollout must see its calls without delay. A round's calls need no further merging.
+		if t.grouped && (t.measured(name) || s.delayed && !t.reportedRecently(name)) {
 			if _, err := t.writeStats(t.tx, name, s.stats...); err != nil {
 				return err
 			}
@@ -106,6 +108,7 @@ func (t *reportTx) count(r *report) error {
 			r.result.dropped += items.total
 			continue
 		}
+		r.result.watched = r.result.watched || !t.idle(items.service, s.Service)
 		r.result.dropped += items.invalid
 		r.result.offTime += items.offTime
 		r.result.applied = append(r.result.applied, items.applied...)
@@ -181,7 +184,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 		}
 	}
 	if t.grouped {
-		s.stats = append(s.stats, kept)
+		s.stats, s.delayed = append(s.stats, kept), s.delayed || r.delayed
 		return nil
 	}
 	dropped, err := t.writeStats(t.tx, items.service, kept)

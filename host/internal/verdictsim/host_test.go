@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -86,6 +87,7 @@ type host struct {
 	store    store.Store
 	plane    *service.Plane
 	reports  *service.Reports
+	batches  atomic.Int64
 	listener *bufconn.Listener
 	edit     func(*donav1.CallOutcome) // imitates another kind of caller; may be nil
 
@@ -118,6 +120,7 @@ func newHost(t *testing.T, edit func(*donav1.CallOutcome)) *host {
 	donav1.RegisterControlPlaneServer(server, h)
 	var running sync.WaitGroup
 	running.Go(func() { _ = server.Serve(h.listener) })
+	running.Go(func() { _ = h.reports.Run(t.Context()) })
 	running.Go(func() { _ = h.rollouts.Run(t.Context()) })
 	t.Cleanup(func() {
 		server.Stop()
@@ -142,14 +145,14 @@ func (h *host) dial(ctx context.Context, _ string) (net.Conn, error) {
 func (h *host) WatchConfig(_ *donav1.WatchConfigRequest, stream donav1.ControlPlane_WatchConfigServer) error {
 	ctx := stream.Context()
 	changed := h.store.Watch(ctx, h.plane.Source().Prefix(web))
-	for ctx.Err() == nil {
+	for sent := uint64(0); ctx.Err() == nil; {
 		var snapshot *service.Snapshot
 		err := h.store.View(ctx, func(tx store.ReadTx) (err error) {
 			snapshot, err = h.plane.Build(tx, web, nil)
 			return err
 		})
-		if err == nil {
-			err = stream.Send(snapshot.Config)
+		if err == nil && snapshot.Config.Version != sent {
+			sent, err = snapshot.Config.Version, stream.Send(snapshot.Config)
 		}
 		if err != nil {
 			return err
@@ -163,6 +166,7 @@ func (h *host) WatchConfig(_ *donav1.WatchConfigRequest, stream donav1.ControlPl
 }
 
 func (h *host) ReportStats(ctx context.Context, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {
+	h.batches.Add(1)
 	if h.edit != nil {
 		for _, call := range batch.Calls {
 			h.edit(call)

@@ -2919,6 +2919,8 @@ type StatsBatch struct {
 	CallerZone      string             `protobuf:"bytes,9,opt,name=caller_zone,json=callerZone,proto3" json:"caller_zone,omitempty"` // empty = unknown
 	FlagUses        []*FlagUse         `protobuf:"bytes,10,rep,name=flag_uses,json=flagUses,proto3" json:"flag_uses,omitempty"`
 	RoutingProblems []*RoutingProblems `protobuf:"bytes,11,rep,name=routing_problems,json=routingProblems,proto3" json:"routing_problems,omitempty"`
+	AcceptsDelay    bool               `protobuf:"varint,12,opt,name=accepts_delay,json=acceptsDelay,proto3" json:"accepts_delay,omitempty"` // the caller follows ReportAck.delay_ms
+	Delayed         bool               `protobuf:"varint,13,opt,name=delayed,proto3" json:"delayed,omitempty"`                               // the batch has only items that were held back for that reason
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3028,6 +3030,20 @@ func (x *StatsBatch) GetRoutingProblems() []*RoutingProblems {
 		return x.RoutingProblems
 	}
 	return nil
+}
+
+func (x *StatsBatch) GetAcceptsDelay() bool {
+	if x != nil {
+		return x.AcceptsDelay
+	}
+	return false
+}
+
+func (x *StatsBatch) GetDelayed() bool {
+	if x != nil {
+		return x.Delayed
+	}
+	return false
 }
 
 // What a caller found out about a service without making a call. Best effort.
@@ -3245,6 +3261,10 @@ type CallOutcome struct {
 	Route         string                 `protobuf:"bytes,13,opt,name=route,proto3" json:"route,omitempty"`                              // the name of a Route, or a gRPC method as /package.Service/Method; empty = neither
 	Sample        *CallSample            `protobuf:"bytes,14,opt,name=sample,proto3" json:"sample,omitempty"`                            // set on the calls that the caller selected for the compare gate
 	Sampling      bool                   `protobuf:"varint,15,opt,name=sampling,proto3" json:"sampling,omitempty"`                       // the caller selects such calls, so the compare gate ignores its others
+	// If the aggregated calls differ in latency: up to 512 latencies, and how many calls had each.
+	// The counts add up to count, and latency_us is the mean.
+	LatenciesUs   []uint64 `protobuf:"varint,16,rep,packed,name=latencies_us,json=latenciesUs,proto3" json:"latencies_us,omitempty"`
+	LatencyCounts []uint32 `protobuf:"varint,17,rep,packed,name=latency_counts,json=latencyCounts,proto3" json:"latency_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3382,6 +3402,20 @@ func (x *CallOutcome) GetSampling() bool {
 		return x.Sampling
 	}
 	return false
+}
+
+func (x *CallOutcome) GetLatenciesUs() []uint64 {
+	if x != nil {
+		return x.LatenciesUs
+	}
+	return nil
+}
+
+func (x *CallOutcome) GetLatencyCounts() []uint32 {
+	if x != nil {
+		return x.LatencyCounts
+	}
+	return nil
 }
 
 // Records that a flag was evaluated for a unit (targeting key).
@@ -3678,8 +3712,12 @@ type ReportAck struct {
 	// Services whose canary this report cannot get rolled back. The caller should avoid a
 	// failing one by itself.
 	UnattendedServices []string `protobuf:"bytes,4,rep,name=unattended_services,json=unattendedServices,proto3" json:"unattended_services,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// How long the caller should hold back routine items about the services of this batch, and of
+	// earlier ones since the last 0. At most 15,000. A failed, abandoned or last-resort call, a
+	// residency denial, a routing problem, a new snapshot or a filling buffer ends the delay.
+	DelayMs       uint32 `protobuf:"varint,5,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportAck) Reset() {
@@ -3738,6 +3776,13 @@ func (x *ReportAck) GetUnattendedServices() []string {
 		return x.UnattendedServices
 	}
 	return nil
+}
+
+func (x *ReportAck) GetDelayMs() uint32 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
 }
 
 type StartRolloutRequest struct {
@@ -8205,7 +8250,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vserver_only\x18\x03 \x01(\bR\n" +
-	"serverOnly\"\xf6\x03\n" +
+	"serverOnly\"\xb5\x04\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -8221,7 +8266,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"callerZone\x12-\n" +
 	"\tflag_uses\x18\n" +
 	" \x03(\v2\x10.dona.v1.FlagUseR\bflagUses\x12C\n" +
-	"\x10routing_problems\x18\v \x03(\v2\x18.dona.v1.RoutingProblemsR\x0froutingProblems\"v\n" +
+	"\x10routing_problems\x18\v \x03(\v2\x18.dona.v1.RoutingProblemsR\x0froutingProblems\x12#\n" +
+	"\raccepts_delay\x18\f \x01(\bR\facceptsDelay\x12\x18\n" +
+	"\adelayed\x18\r \x01(\bR\adelayed\"v\n" +
 	"\x0fRoutingProblems\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
 	"\n" +
@@ -8239,7 +8286,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
-	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\xcd\x03\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\x97\x04\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +
@@ -8260,7 +8307,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"lastResort\x12\x14\n" +
 	"\x05route\x18\r \x01(\tR\x05route\x12+\n" +
 	"\x06sample\x18\x0e \x01(\v2\x13.dona.v1.CallSampleR\x06sample\x12\x1a\n" +
-	"\bsampling\x18\x0f \x01(\bR\bsampling\"\xf2\x01\n" +
+	"\bsampling\x18\x0f \x01(\bR\bsampling\x12!\n" +
+	"\flatencies_us\x18\x10 \x03(\x04R\vlatenciesUs\x12%\n" +
+	"\x0elatency_counts\x18\x11 \x03(\rR\rlatencyCounts\"\xf2\x01\n" +
 	"\bExposure\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x18\n" +
@@ -8294,12 +8343,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
 	"\x0frejected_reason\x18\x03 \x01(\tR\x0erejectedReason\x12%\n" +
-	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"\xac\x01\n" +
+	"\x0ebusy_endpoints\x18\x04 \x03(\tR\rbusyEndpoints\"\xc7\x01\n" +
 	"\tReportAck\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12\x18\n" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
-	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\"\x93\n" +
+	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x93\n" +
 	"\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +

@@ -1,7 +1,9 @@
 package report
 
 import (
+	"maps"
 	"math/bits"
+	"slices"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
@@ -16,41 +18,56 @@ type exposureGroup struct {
 	second  int64
 }
 
-// exposureItems returns one item per group if g.counted is set, and otherwise one per unit.
-func (g *gather) exposureItems() (items []*donav1.Exposure) {
-	groups := map[exposureGroup]*donav1.Exposure{}
-	for k, x := range g.exposures {
-		var digest []byte
-		if !g.counted {
-			sum := k.unit.digest()
-			digest = sum[:]
+func (k exposureGroup) item(unixMs int64) *donav1.Exposure {
+	return &donav1.Exposure{
+		Flag: k.program.Flag(k.flag), Service: k.program.Service(), Variant: k.variant, Reason: k.reason,
+		UnixMs: unixMs, ConfigVersion: k.program.Version(),
+	}
+}
+
+// each calls visit for every flag that a unit was exposed to.
+func (x *exposed) each(p *decide.Program, visit func(group exposureGroup, unixMs int64)) {
+	for i := range x.notes {
+		n := &x.notes[i]
+		for left := n.missed; left != 0; left &= left - 1 {
+			visit(exposureGroup{p, int32(bits.TrailingZeros64(left)), donav1.Reason_REASON_DEFAULT, n.variant, n.at / 1000}, n.at)
 		}
-		add := func(flag int32, n *exposure, reason donav1.Reason) {
-			group := exposureGroup{k.program, flag, reason, n.variant, n.at / 1000}
-			if item := groups[group]; item != nil {
-				item.Count++
-				return
-			}
-			item := &donav1.Exposure{
-				Flag: k.program.Flag(flag), Service: k.program.Service(), Variant: n.variant, Reason: reason,
-				UnitDigest: digest, UnixMs: n.at, ConfigVersion: k.program.Version(),
-			}
-			if g.counted {
-				item.Count, groups[group] = 1, item
-			}
-			items = append(items, item)
-		}
-		for i := range x.notes {
-			n := &x.notes[i]
-			for left := n.missed; left != 0; left &= left - 1 {
-				add(int32(bits.TrailingZeros64(left)), n, donav1.Reason_REASON_DEFAULT)
-			}
-			if n.flag >= 0 {
-				add(n.flag, n, donav1.Reason(n.reason))
-			}
+		if n.flag >= 0 {
+			visit(exposureGroup{p, n.flag, donav1.Reason(n.reason), n.variant, n.at / 1000}, n.at)
 		}
 	}
-	return items
+}
+
+// groupExposures replaces the exposures of individual units with counts.
+func (g *gather) groupExposures() {
+	for k, x := range g.exposures {
+		x.each(k.program, func(group exposureGroup, unixMs int64) {
+			item := g.groups[group]
+			if item == nil {
+				item = group.item(unixMs)
+				g.groups[group] = item
+			}
+			item.Count++
+		})
+	}
+	clear(g.exposures)
+	g.exposed = len(g.groups)
+}
+
+// exposureItems returns the groups and, unless g.counted is set, one item per remaining unit.
+func (g *gather) exposureItems() (items []*donav1.Exposure) {
+	if g.counted {
+		g.groupExposures()
+	}
+	for k, x := range g.exposures {
+		digest := k.unit.digest()
+		x.each(k.program, func(group exposureGroup, unixMs int64) {
+			item := group.item(unixMs)
+			item.UnitDigest = digest[:]
+			items = append(items, item)
+		})
+	}
+	return slices.AppendSeq(items, maps.Values(g.groups))
 }
 
 // mergedExposures returns how many exposures of b have no item of their own.

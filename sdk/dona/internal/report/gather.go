@@ -40,6 +40,11 @@ type gather struct {
 	auditFrom int64 // the first second of the current auditPeriod
 	gap       bool  // an audit did not fit
 	counted   bool  // the host accepts exposure counts
+
+	prompt      bool                               // it has an item that must not be delayed
+	delayedFrom int64                              // the first second of the current delayedPeriod
+	groups      map[exposureGroup]*donav1.Exposure // exposures that no longer have their unit
+	groupedAt   int64                              // the second in which they were last added to
 }
 
 type callKey struct {
@@ -85,7 +90,8 @@ type auditKey struct {
 }
 
 func newGather() *gather {
-	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{}}
+	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{},
+		groups: map[exposureGroup]*donav1.Exposure{}}
 }
 
 func (g *gather) callItems() int { return len(g.calls) + len(g.failures) + len(g.samples) }
@@ -93,14 +99,21 @@ func (g *gather) callItems() int { return len(g.calls) + len(g.failures) + len(g
 func (g *gather) items() int { return g.callItems() + g.exposed + len(g.audits) }
 
 func (g *gather) half() bool {
-	return g.callItems() > maxCalls/2 || g.exposed > maxExposures/2 || len(g.audits) > maxAudits/2
+	exposed := g.exposed
+	if !g.prompt {
+		exposed = len(g.groups) // the next event groups the others
+	}
+	return g.callItems() > maxCalls/2 || exposed > maxExposures/2 || len(g.audits) > maxAudits/2
 }
 
 // add takes in one event and returns how many things had no room.
 func (g *gather) add(e *event, now time.Time) (lost uint64) {
+	if !g.prompt {
+		now = g.delayedTime(now)
+	}
 	if e.view == nil {
 		code, route := e.text[:len(e.text)-int(e.missed)], e.text[len(e.text)-int(e.missed):]
-		if g.callItems() >= maxNamed {
+		if g.callItems() >= maxNamed || !g.prompt { // only rollouts use routes
 			route = ""
 		} else if e.unitLen > 0 {
 			route = unique.Make(string(e.unit[:e.unitLen])).Value()
@@ -247,6 +260,9 @@ func (k callKey) outcome(caller string, count uint32) *donav1.CallOutcome {
 
 // fill turns what was gathered into the items of a batch.
 func (g *gather) fill(b *donav1.StatsBatch, caller string) {
+	if !g.prompt {
+		b.Calls = g.takeMergedCalls(caller)
+	}
 	for _, calls := range []map[callKey]*uint32{g.calls, g.failures} {
 		for k, n := range calls {
 			list := &b.Calls
@@ -262,6 +278,9 @@ func (g *gather) fill(b *donav1.StatsBatch, caller string) {
 		b.Calls = append(b.Calls, call)
 	}
 	b.Exposures = g.exposureItems()
+	if !g.prompt {
+		g.dateDelayed(b, time.Now())
+	}
 	for k, n := range g.audits {
 		a := &donav1.AuditEvent{
 			Service: k.program.Service(), UnixMs: k.second * 1000, Decision: donav1.AuditEvent_DECISION_ALLOW,

@@ -60,24 +60,25 @@ func (r *Reporter) fold() {
 }
 
 // drain takes in all that is queued and returns the number of events. It wakes the
-// sender for the first item of a batch, and when the batch is half full.
+// sender for the first item of a batch, for one that ends a delay, and when the batch is half full.
 func (r *Reporter) drain() (events int) {
 	now := time.Now()
 	due := false
 	for _, q := range r.rings {
 		lost := uint64(0)
 		r.mu.Lock()
-		empty := r.next.items() == 0
+		empty, prompt := r.next.items() == 0, r.next.prompt
 		for range ringSize {
 			e := q.next()
 			if e == nil {
 				break
 			}
 			events++
+			r.next.prompt = r.next.prompt || !r.delay.covers(e)
 			lost += r.next.add(e, now)
 			q.release(e)
 		}
-		due = due || empty && r.next.items() > 0 || r.next.half()
+		due = due || empty && r.next.items() > 0 || r.next.prompt != prompt || r.next.half()
 		r.mu.Unlock()
 		if lost > 0 {
 			r.dropped.Add(lost)
@@ -129,32 +130,11 @@ func (r *Reporter) send() {
 	}
 }
 
-// gatherMore waits for the interval, less when half a batch is there, and reports
-// whether the reporter closes.
-func (r *Reporter) gatherMore() (closing bool) {
-	timer := time.NewTimer(backoff.Aligned(r.cfg.Interval))
-	defer timer.Stop()
-	for {
-		r.mu.Lock()
-		now := r.next.half() || r.urgent
-		r.mu.Unlock()
-		if now {
-			return false
-		}
-		select {
-		case <-timer.C:
-			return false
-		case <-r.due:
-		case <-r.closing:
-			return true
-		}
-	}
-}
-
 // take ends the gathering of a batch; nil when there is nothing to say.
 func (r *Reporter) take() *donav1.StatsBatch {
-	uses, problems := r.takeUses(), r.takeProblems()
+	uses := r.takeUses()
 	r.mu.Lock()
+	problems := r.takeProblems()
 	g := r.next
 	applied := r.applied
 	open := r.takeOpen(maxItems - maxApplied - g.items())
@@ -164,12 +144,13 @@ func (r *Reporter) take() *donav1.StatsBatch {
 		r.mu.Unlock()
 		return nil
 	}
+	delayed := !g.prompt && r.delay.services != nil
 	r.next, r.applied = newGather(), map[string]standing{}
 	r.mu.Unlock()
 	if g.gap {
 		r.gap.Store(true)
 	}
-	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems}
+	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, AcceptsDelay: r.cfg.AcceptDelay, Delayed: delayed}
 	g.counted = r.counted
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {
@@ -180,7 +161,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 			}
 			r.applied[service] = told
 			r.mu.Unlock()
-			signal(r.due)
+			r.endDelay()
 			continue
 		}
 		b.Applied = append(b.Applied, told...)
@@ -221,6 +202,7 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		cancel()
 		if err == nil {
 			r.noteAttended(b, ack)
+			r.noteDelay(b, ack)
 			lost := min(uint64(ack.GetDropped()), items)
 			uncounted := uint64(0)
 			if r.counted = ack.GetExposureCounts(); !r.counted && merged > 0 { // a failover to an older host

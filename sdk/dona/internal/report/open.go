@@ -20,7 +20,10 @@ func (r *Reporter) Open(service string, calls []*donav1.OpenCalls) {
 	} else if last := r.open[service]; last != nil {
 		r.open[service] = []*donav1.OpenCalls{{Service: service, Variant: last[0].Variant}}
 	}
-	r.urgent = r.urgent || time.Since(r.taken) >= openRefresh
+	if !r.delay.services[service] {
+		r.next.prompt = true
+		r.urgent = r.urgent || time.Since(r.taken) >= openRefresh
+	}
 	signal(r.due)
 }
 

@@ -38,7 +38,7 @@ func (r *Reporter) editProblems(service string, edit func(*donav1.RoutingProblem
 		}
 		p = &donav1.RoutingProblems{Service: service}
 		r.problems.byService[service] = p
-		signal(r.due)
+		go r.endDelay() // a request must not wait for r.mu
 	}
 	edit(p)
 }

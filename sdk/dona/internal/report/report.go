@@ -27,11 +27,12 @@ import (
 type Config struct {
 	// Send delivers a batch. try counts the attempts for this batch, so that
 	// another host can be tried. It must not keep or change the batch.
-	Send     func(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error)
-	Caller   string         // service on whose behalf calls are made, or empty
-	Interval time.Duration  // how long a batch gathers
-	Random   func() float64 // in [0, 1), for waits
-	Log      *slog.Logger
+	Send        func(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error)
+	Caller      string         // service on whose behalf calls are made, or empty
+	Interval    time.Duration  // how long a batch gathers
+	AcceptDelay bool           // a host may lengthen Interval for routine items
+	Random      func() float64 // in [0, 1), for waits
+	Log         *slog.Logger
 }
 
 // Outcome says how a call went.
@@ -68,11 +69,12 @@ type Reporter struct {
 	next    *gather
 	applied map[string]standing            // by service: what a host was not told yet
 	open    map[string][]*donav1.OpenCalls // by service
-	urgent  bool                           // send without waiting for the interval
-	taken   time.Time                      // when the last batch was made
-	unacked bool                           // the batch in flight has more than flag uses
-	due     chan struct{}                  // something waits to be sent
-	there   chan struct{}                  // a host has just been heard of
+	delay   delay
+	urgent  bool          // send without waiting for the interval
+	taken   time.Time     // when the last batch was made
+	unacked bool          // the batch in flight has more than flag uses
+	due     chan struct{} // something waits to be sent
+	there   chan struct{} // a host has just been heard of
 
 	uses     flagUses
 	problems problems
@@ -210,6 +212,7 @@ func (r *Reporter) unsuccessful(p *decide.Program, endpoint int32, o Outcome, ab
 	var e event
 	e.setOutcome(p, endpoint, o, abandoned)
 	r.mu.Lock()
+	r.next.prompt = true
 	r.dropped.Add(r.next.add(&e, time.Now()))
 	r.mu.Unlock()
 	signal(r.due)
@@ -261,7 +264,7 @@ func (r *Reporter) Applied(service string, version uint64) {
 func (r *Reporter) Draining(service string, version uint64, busy []string) {
 	r.mu.Lock()
 	r.applied[service] = r.applied[service].then(&donav1.AppliedConfig{Service: service, Version: version, BusyEndpoints: busy})
-	r.urgent = true
+	r.urgent, r.next.prompt = true, true
 	r.mu.Unlock()
 	signal(r.due)
 	signal(r.there)
@@ -278,6 +281,7 @@ func (r *Reporter) Rejected(service string, version uint64, reason string) {
 func (r *Reporter) tell(a *donav1.AppliedConfig) {
 	r.mu.Lock()
 	r.applied[a.Service] = r.applied[a.Service].then(a)
+	r.next.prompt = true
 	r.mu.Unlock()
 	signal(r.due)
 }

@@ -47,6 +47,7 @@ func (r *Reporter) addSample(call sampledCall) bool {
 		return false
 	}
 	if g.samples = append(g.samples, call); len(g.samples) == 1 {
+		g.prompt = true
 		signal(r.due)
 	}
 	return true
