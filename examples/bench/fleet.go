@@ -22,13 +22,15 @@ const (
 )
 
 var (
-	fleetParts    = flag.String("parts", "reports,overload,leases,import", "fleet: parts to run")
+	fleetParts    = flag.String("parts", "reports,overload,failover,leases,import", "fleet: parts to run")
 	fleetStores   = flag.String("stores", "embedded,redis", "fleet: stores to run them on")
 	fleetScale    = flag.Float64("scale", 1, "fleet: factor for all sizes, 0.01 to 1")
 	fleetDuration = flag.Duration("duration", 10*time.Minute, "fleet: length of the reports measurement; use whole minutes, the audit summary interval")
 	fleetSample   = flag.Duration("sample", time.Minute, "fleet: length of the other CPU measurements")
 	fleetWarmUp   = flag.Duration("warmup", slowStart, "fleet: wait before measuring; the default outlasts slow start")
 	fleetBaseline = flag.Bool("baseline", true, "fleet: also measure etcd")
+	earlierHost   = flag.String("host", "", "fleet: also measure reports and rollbacks with this dona-host program, such as an earlier release")
+	fleetPlain    = flag.Bool("plaintext", false, "fleet: run without TLS, with a development host")
 	fleetPerBatch = flag.Bool("audit-per-batch", false, "fleet: write audit entries for every report instead of summaries")
 	fleetProfile  = flag.String("profile", "", "fleet: write the host's CPU and heap profiles to this directory")
 )
@@ -48,7 +50,7 @@ func fleetJobs() (all []job) {
 			all = append(all, job{fleetJobName(part.name, store), part.does, func() ([]row, string, error) { return part.run(store) }, true})
 		}
 	}
-	return all
+	return append(all, job{fleetJobName("failover", "redis"), "killing one of two mTLS hosts during ten rollouts", fleetFailover, true})
 }
 
 func fleetJobName(part, store string) string { return fleetGroup + "-" + part + "-" + store }
@@ -61,6 +63,9 @@ func runFleet(file string) (err error) {
 	var names []string
 	for part := range strings.SplitSeq(*fleetParts, ",") {
 		for store := range strings.SplitSeq(*fleetStores, ",") {
+			if part == "failover" && store == "embedded" {
+				continue // it has only one host
+			}
 			name := fleetJobName(part, store)
 			if !slices.ContainsFunc(jobs, func(j job) bool { return j.name == name }) {
 				return fmt.Errorf("no part %q on store %q; -parts accepts %s and -stores accepts %s", part, store, flag.Lookup("parts").DefValue, flag.Lookup("stores").DefValue)

@@ -46,8 +46,12 @@ func (s *site) startEtcd() (version string, err error) {
 	if err != nil {
 		return "", err
 	}
+	url := "https://" + s.address
+	if *fleetPlain {
+		url = "http://" + s.address
+	}
 	if s.server, err = s.spawn("server", "etcd", "--data-dir", s.path("data"),
-		"--listen-client-urls", "https://"+s.address, "--advertise-client-urls", "https://"+s.address,
+		"--listen-client-urls", url, "--advertise-client-urls", url,
 		"--listen-peer-urls", "http://"+peer, "--initial-advertise-peer-urls", "http://"+peer, "--initial-cluster", "default=http://"+peer,
 		"--client-cert-auth", "--cert-file", s.path("id/cert.pem"), "--key-file", s.path("id/key.pem"), "--trusted-ca-file", s.path("id/bundle.pem")); err != nil {
 		return "", err

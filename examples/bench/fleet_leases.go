@@ -42,6 +42,7 @@ func fleetLeases(store string) ([]row, string, error) {
 		{work: "peak RSS, " + many, ours: large.peakRSS(), peer: etcd.large.peakRSS(), unit: "MB", what: etcd.name, limit: 1},
 		{work: "RSS per additional endpoint", ours: 1000 * (large.peakRSS() - small.peakRSS()) / added,
 			peer: 1000 * (etcd.large.peakRSS() - etcd.small.peakRSS()) / added, unit: "KB", what: etcd.name},
+		{work: "disk writes, " + many, ours: large.written, peer: small.written, unit: "MB/s", what: few},
 		{work: "store size, " + many, ours: large.storeMB, peer: small.storeMB, unit: "MB", what: few},
 		{work: "one endpoint per service falls silent: until no watcher lists it", ours: large.expiry, peer: small.expiry, unit: "s", what: few, limit: 1.1},
 	}

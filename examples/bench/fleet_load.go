@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -17,6 +18,8 @@ import (
 const (
 	fleetRegion    = "eu-west"
 	callsPerSecond = 20
+	badVariant     = "bad"
+	faultPercent   = 20
 	// endpointAddress is never dialled: clients report each pick as a finished call.
 	endpointAddress = "127.0.0.1:9"
 )
@@ -74,6 +77,10 @@ func (s *site) startServices(store string, services int) error {
 	if err := s.startHost(store); err != nil {
 		return err
 	}
+	return s.addServices(services)
+}
+
+func (s *site) addServices(services int) error {
 	if err := spread(services, 0, func(i int) error { return s.configure(serviceName(i), 3) }); err != nil {
 		return err
 	}
@@ -85,6 +92,7 @@ func (s *site) startServices(store string, services int) error {
 type traffic struct {
 	clients           []*dona.Client
 	decisions, failed atomic.Uint64
+	faulty            atomic.Bool // badVariant fails faultPercent of its calls
 	stop              func()
 }
 
@@ -122,12 +130,18 @@ func (t *traffic) call(ctx context.Context, targets []*dona.Service) {
 				t.failed.Add(1)
 				continue
 			}
-			pick.Done(dona.Outcome{Success: true, Latency: 5 * time.Millisecond})
+			failing := pick.Endpoint.Variant == badVariant && t.faulty.Load()
+			pick.Done(dona.Outcome{Success: !failing || rand.IntN(100) >= faultPercent, Latency: callLatency()})
 			t.decisions.Add(1)
 		}
 		next = next.Add(time.Second / callsPerSecond)
 		time.Sleep(time.Until(next))
 	}
+}
+
+// callLatency is log-normal, with a median of 5 ms. Equal latencies would make reports unusually small.
+func callLatency() time.Duration {
+	return time.Duration(float64(5*time.Millisecond) * math.Exp(rand.NormFloat64()/2))
 }
 
 func (t *traffic) dropped() (items float64) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 type reportFigures struct {
 	usage
 	clients                 int
+	program                 string
 	calls, entries          float64 // per second
 	dropped, storeMB        float64
 	bytesPerEntry           float64 // of the whole store
@@ -25,10 +27,13 @@ type reportFigures struct {
 
 func fleetReports(store string) ([]row, string, error) {
 	services, clients := scaled(100), 10*scaled(100)
-	small, large, err := bothScales(clients, func(clients int) (f reportFigures, err error) {
-		f.clients = clients
-		err = withSite(func(s *site) error { return f.measure(s, store, services) })
-		return f, err
+	small, large, earlier := reportFigures{clients: clients / 10}, reportFigures{clients: clients}, reportFigures{clients: clients, program: *earlierHost}
+	sides := []*reportFigures{&small, &large}
+	if earlier.program != "" {
+		sides = append(sides, &earlier)
+	}
+	err := spread(len(sides), 0, func(i int) error {
+		return withSite(func(s *site) error { return sides[i].measure(s, store, services) })
 	})
 	if err != nil {
 		return nil, "", err
@@ -36,9 +41,15 @@ func fleetReports(store string) ([]row, string, error) {
 
 	smaller := fmt.Sprintf("%d clients", small.clients)
 	first, last := large.quarterRSS()
+	cost := func(work, unit string, goal float64, of func(usage) float64) []row {
+		rows := []row{{work: work, ours: of(large.usage), peer: of(small.usage), unit: unit, what: smaller}}
+		if earlier.program != "" {
+			rows = append(rows, row{work: work, ours: of(large.usage), peer: of(earlier.usage), unit: unit, what: "the other host", limit: goal})
+		}
+		return rows
+	}
 	rows := []row{
 		{work: "calls", ours: large.calls, peer: small.calls, unit: "/s", what: smaller},
-		{work: "host CPU (one core = 100)", ours: large.cpu, peer: small.cpu, unit: "%", what: smaller},
 		atMost("peak RSS", large.peakRSS(), 300, "MB"),
 		{work: "peak RSS", ours: large.peakRSS(), peer: small.peakRSS(), unit: "MB", what: smaller},
 		{work: "median RSS in the last quarter", ours: last, peer: first, unit: "MB", what: "the first quarter", limit: 1.1},
@@ -46,10 +57,14 @@ func fleetReports(store string) ([]row, string, error) {
 		{work: "audit entries", ours: large.entries, peer: small.entries, unit: "/s", what: smaller, limit: 1.2},
 		{work: "store size", ours: large.storeMB, peer: small.storeMB, unit: "MB", what: smaller},
 	}
+	rows = slices.Concat(rows,
+		cost("host CPU (one core = 100)", "%", 0.35, func(u usage) float64 { return u.cpu }),
+		cost("disk writes", "MB/s", 0.15, func(u usage) float64 { return u.written }))
 	if *fleetPerBatch {
 		rows = append(rows, row{work: "store size per audit entry", ours: large.bytesPerEntry, unit: "bytes"})
 	}
 	if store == "redis" {
+		rows = append(rows, cost("Redis commands", "/s", 0.15, func(u usage) float64 { return u.commands })...)
 		rows = append(rows, row{work: "Redis CPU", ours: large.redisCPU, peer: small.redisCPU, unit: "%", what: smaller})
 	}
 	return rows, fmt.Sprintf("%d services with %d endpoints, residency and 3 flags; %d clients at %d calls/s, each with its own connection. "+
@@ -60,6 +75,7 @@ func fleetReports(store string) ([]row, string, error) {
 }
 
 func (f *reportFigures) measure(s *site, store string, services int) error {
+	s.program = f.program
 	if err := s.startServices(store, services); err != nil {
 		return err
 	}

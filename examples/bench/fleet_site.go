@@ -1,18 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/spawn"
@@ -27,6 +30,9 @@ type site struct {
 	cancel  context.CancelFunc
 	dir     string
 	address string
+	metrics string   // the address of its HTTP listener
+	others  []string // the addresses of further hosts
+	program string   // of the host; empty = built from this tree
 	spawner *spawn.Spawner
 	server  *spawn.Child
 	command []string // of the host
@@ -119,8 +125,16 @@ func (s *site) startHost(store string) error {
 	if err := os.WriteFile(s.path("dona.yaml"), []byte("plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n"), 0o600); err != nil {
 		return err
 	}
-	s.command = []string{program, "--config", s.path("dona.yaml"), "--store", store, "--data-dir", s.path("data"), "--identity-dir", s.path("id"),
-		"--grpc-listen", s.address, "--http-listen", "127.0.0.1:0", "--bootstrap-listen", "127.0.0.1:0", "--debug-socket", s.path("debug")}
+	if s.metrics, err = loopback.Free(); err != nil {
+		return err
+	}
+	s.command = []string{cmp.Or(s.program, program), "--config", s.path("dona.yaml"), "--store", store, "--data-dir", s.path("data"),
+		"--grpc-listen", s.address, "--http-listen", s.metrics, "--debug-socket", s.path("debug")}
+	if *fleetPlain {
+		s.command = append(s.command, "--dev")
+	} else {
+		s.command = append(s.command, "--identity-dir", s.path("id"), "--bootstrap-listen", "127.0.0.1:0")
+	}
 	conn, err := s.dial("admin/bench")
 	if err != nil {
 		return err
@@ -156,12 +170,18 @@ func (s *site) startRedis() (url string, err error) {
 }
 
 // dial returns an mTLS connection with the identity of a SPIFFE path.
-func (s *site) dial(path string) (*grpc.ClientConn, error) {
+func (s *site) dial(path string) (*grpc.ClientConn, error) { return s.dialTarget(s.address, path) }
+
+func (s *site) dialTarget(target, path string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	id, err := newFleetIdentity(path)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient(s.address, grpc.WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(id))))
+	creds := credentials.NewTLS(identity.ClientTLS(id))
+	if *fleetPlain {
+		creds = insecure.NewCredentials()
+	}
+	conn, err := grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
 	if err == nil {
 		s.atClose(func() { _ = conn.Close() })
 	}
@@ -174,7 +194,13 @@ func (s *site) client(service string) (*dona.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := dona.Dial(s.ctx, s.address, dona.WithIdentity(id), dona.WithCaller(service, fleetRegion), dona.WithoutCache())
+	options := []dona.Option{dona.WithIdentity(id), dona.WithCaller(service, fleetRegion), dona.WithoutCache()}
+	if *fleetPlain { // the dialer keeps it from sharing a connection
+		options[0] = dona.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		})
+	}
+	c, err := dona.Dial(s.ctx, strings.Join(append([]string{s.address}, s.others...), ","), options...)
 	if err == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -18,6 +18,8 @@ import (
 // usage is what a server consumed during a measurement.
 type usage struct {
 	cpu, redisCPU float64   // percent of one core; cpu includes plugin processes
+	written       float64   // MB/s to disk, by the server or Redis
+	commands      float64   // per second in Redis, including those that scripts call
 	rss           []float64 // MB, once a second
 }
 
@@ -37,6 +39,10 @@ func (u usage) quarterRSS() (first, last float64) {
 // measure samples the server for a duration. name identifies its profiles.
 func (s *site) measure(name string, d time.Duration) (u usage, err error) {
 	profiled := s.profile(name, d)
+	written, commands, err := s.storeWork()
+	if err != nil {
+		return u, err
+	}
 	begin, server, redis := time.Now(), treeCPU(s.server.PID()), treeCPU(s.redisPID)
 	for i := range d / time.Second {
 		time.Sleep(time.Until(begin.Add((i + 1) * time.Second)))
@@ -48,7 +54,21 @@ func (s *site) measure(name string, d time.Duration) (u usage, err error) {
 	}
 	elapsed := time.Since(begin).Seconds()
 	u.cpu, u.redisCPU = 100*(treeCPU(s.server.PID())-server).Seconds()/elapsed, 100*(treeCPU(s.redisPID)-redis).Seconds()/elapsed
-	return u, <-profiled
+	u.written, u.commands, err = s.storeWork()
+	u.written, u.commands = (u.written-written)/elapsed, (u.commands-commands)/elapsed
+	return u, cmp.Or(err, <-profiled)
+}
+
+// storeWork returns the MB that the store has written to disk, and the commands that Redis has run.
+func (s *site) storeWork() (written, commands float64, err error) {
+	counters, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", cmp.Or(s.redisPID, s.server.PID())))
+	if err == nil {
+		written, err = numberAfter(counters, "write_bytes:")
+	}
+	if err == nil && s.redis != nil {
+		commands, err = redisInfo(s.ctx, s.redis, "total_commands_processed")
+	}
+	return written / 1e6, commands, err
 }
 
 // process returns the CPU seconds and the RSS in MB of the server without its children.
@@ -79,7 +99,7 @@ func (s *site) storeSize() (float64, error) {
 // profile writes NAME.cpu and NAME.heap in the background, if -profile is set.
 func (s *site) profile(name string, d time.Duration) <-chan error {
 	done := make(chan error, 1)
-	if *fleetProfile == "" || s.command == nil {
+	if *fleetProfile == "" || s.command == nil || s.program != "" {
 		close(done)
 		return done
 	}

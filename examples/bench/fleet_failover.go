@@ -1,0 +1,164 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/host/spawn"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	// clientsPerService is below the default connection limit for one identity and address.
+	clientsPerService = 50
+	failoverRollouts  = 10 // every second one is bad
+)
+
+// fleetFailover fails if an endpoint expires, a rollout gets the wrong verdict or a decision
+// is not attested.
+func fleetFailover() (rows []row, text string, err error) {
+	services := max(scaled(200), failoverRollouts)
+	err = withSite(func(s *site) error {
+		victim, err := s.startTwoHosts()
+		if err != nil {
+			return err
+		}
+		if err := s.addServices(services); err != nil {
+			return err
+		}
+		time.Sleep(*fleetWarmUp)
+		sdk, err1 := s.startTraffic(failoverRollouts, failoverRollouts*clientsPerService)
+		light, err2 := s.startLightFleet(failoverRollouts, services)
+		if err := cmp.Or(err1, err2, spread(failoverRollouts, 0, s.startDefaultRollout)); err != nil {
+			return err
+		}
+		time.Sleep(10 * time.Second)
+		victim.Kill()
+		sdk.faulty.Store(true)
+		if rows, err = s.measureFailover(light, (services-failoverRollouts)*clientsPerService); err != nil {
+			return err
+		}
+		sdk.stop()
+		light.stop()
+		rows = append(rows, row{work: "report items dropped", ours: sdk.dropped() + float64(light.dropped.Load())})
+		decided := float64(sdk.decisions.Load() + light.decisions.Load())
+		text = fmt.Sprintf("%d services with %d endpoints and %d clients each, at %d calls/s. From the kill on, five canaries fail %d%% of their calls. "+
+			"They were rolled back, the other five were promoted, no endpoint expired, and verified attestations counted all %.0f decisions.\n",
+			services, endpointsPerService, clientsPerService, callsPerSecond, faultPercent, decided)
+		return cmp.Or(s.checkLeases(), retry(fleetPatience, 5*time.Second, func(ctx context.Context) error {
+			attested, err := s.attestedDecisions(ctx, services)
+			if err == nil && attested != decided {
+				err = fmt.Errorf("%.0f of %.0f decisions are attested", attested, decided)
+			}
+			return err
+		}))
+	})
+	return rows, text, err
+}
+
+// startTwoHosts returns the host that is not s.server.
+func (s *site) startTwoHosts() (*spawn.Child, error) {
+	address, err := loopback.Free()
+	if err := cmp.Or(err, s.startHost("redis")); err != nil {
+		return nil, err
+	}
+	s.others = []string{address}
+	return s.spawn("other", append(slices.Clone(s.command), "--grpc-listen", address, "--http-listen", "127.0.0.1:0",
+		"--data-dir", s.path("other"), "--debug-socket", s.path("other-debug"), "--attestation-key", s.path("data/attestation.key"))...)
+}
+
+func canaryOf(rollout int) string { return []string{"good", badVariant}[rollout%2] }
+
+// startDefaultRollout uses the settings that dona run gives a new service.
+func (s *site) startDefaultRollout(i int) error {
+	req := limits.DefaultTemplate()
+	req.Service, req.StableVariant, req.CanaryVariant = serviceName(i), "v1", canaryOf(i)
+	req.Analysis = []*donav1.AnalysisQuery{comparison.Query()}
+	comparison.DefaultLimits(req, false, false)
+	owner, err := s.client(req.Service)
+	for n := 0; n < endpointsPerService && err == nil; n++ {
+		err = s.register(owner, req.Service, fmt.Sprint("canary-", n), req.CanaryVariant)
+	}
+	if err == nil {
+		_, err = s.admin.StartRollout(s.ctx, req)
+	}
+	return err
+}
+
+// measureFailover follows the remaining host from the kill until every rollout has ended.
+func (s *site) measureFailover(light *lightFleet, clients int) ([]row, error) {
+	begin := time.Now()
+	var ended [failoverRollouts]float64
+	verdicts := make(chan error, 1)
+	go func() {
+		verdicts <- spread(failoverRollouts, 0, func(i int) error {
+			defer func() { ended[i] = time.Since(begin).Seconds() }()
+			return s.awaitVerdict(i)
+		})
+	}()
+	time.Sleep(2 * time.Second) // until the clients have noticed
+	if err := retry(fleetPatience, 100*time.Millisecond, func(context.Context) error {
+		if n := light.watching.Load(); n != int64(clients) {
+			return fmt.Errorf("%d of %d clients are connected", n, clients)
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	moved := time.Since(begin).Seconds()
+	time.Sleep(15 * time.Second) // until they have their report slots
+	u, err := s.measure("failover", *fleetSample)
+	if err := cmp.Or(err, <-verdicts); err != nil {
+		return nil, err
+	}
+	peak, err := procBytes(s.server.PID(), "status", "VmHWM:")
+	last := map[string]float64{}
+	for i, seconds := range ended {
+		last[canaryOf(i)] = max(last[canaryOf(i)], seconds)
+	}
+	return []row{
+		{work: "from the kill until all clients have moved", ours: moved, unit: "s"},
+		{work: "until the last rollback", ours: last[badVariant], unit: "s"},
+		{work: "until the last promotion", ours: last["good"], unit: "s"},
+		atMost("the remaining host, with all clients and five rollouts: CPU (one core = 100)", u.cpu, 100, "%"),
+		atMost("its peak RSS, including the failover", peak/1e6, 1000, "MB"),
+		{work: "Redis CPU", ours: u.redisCPU, unit: "%"},
+		{work: "Redis commands", ours: u.commands, unit: "/s"},
+		{work: "Redis disk writes", ours: u.written, unit: "MB/s"},
+	}, err
+}
+
+func (s *site) awaitVerdict(i int) error {
+	want := donav1.RolloutStatus_STATE_PROMOTED
+	if canaryOf(i) == badVariant {
+		want = donav1.RolloutStatus_STATE_ROLLED_BACK
+	}
+	return retry(6*time.Minute, time.Second, func(ctx context.Context) error {
+		status, err := s.admin.GetStatus(ctx, &donav1.GetStatusRequest{Service: serviceName(i)})
+		if err == nil && status.GetRollout().GetState() != want {
+			err = fmt.Errorf("want %s, got %v", want, status.GetRollout())
+		}
+		return err
+	})
+}
+
+// checkLeases fails if the host has ended a lease, for any reason.
+func (s *site) checkLeases() error {
+	page, err := scrape(s.metrics)
+	if err != nil {
+		return err
+	}
+	counters := regexp.MustCompile(`(?m)^dona_session_leases_ended_total\S* \S+`).FindAllString(string(page), -1)
+	if len(counters) == 0 || slices.ContainsFunc(counters, func(c string) bool { return !strings.HasSuffix(c, " 0") }) {
+		return fmt.Errorf("want no ended leases, got %q", counters)
+	}
+	return nil
+}
