@@ -186,8 +186,11 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 	case donav1.Condition_OPERATOR_SEMVER_LT, donav1.Condition_OPERATOR_SEMVER_GE,
 		donav1.Condition_OPERATOR_SEMVER_EQ, donav1.Condition_OPERATOR_SEMVER_LE, donav1.Condition_OPERATOR_SEMVER_GT:
 		n, parts := semver.ParseLoose(v)
-		if parts == 0 || semver.Normalize(v) != v { // released clients cannot read it; package flagrule normalizes it
-			return fmt.Sprintf("is %s: %s requires a semantic version (1.2.3, v1.2.3-rc.1) with three or four numbers and no leading zeros", quote(v), name(m.operator))
+		if parts == 0 {
+			return fmt.Sprintf("is %s: %s requires a semantic version of one to four numbers (17, 1.2.3, v1.2.3-rc.1)", quote(v), name(m.operator))
+		}
+		if full := semver.Normalize(v); full != v { // released clients cannot read it; package flagrule normalizes it
+			return fmt.Sprintf("is %s: %s requires a semantic version in its full form; write %s", quote(v), name(m.operator), quote(full))
 		}
 		m.versions = append(m.versions, n)
 	case donav1.Condition_OPERATOR_CIDR:

@@ -14,6 +14,9 @@ import (
 const (
 	ruleForm  = `expected "ATTRIBUTE OPERATOR VALUE,... -> VARIANT"`
 	splitForm = `expected "split VARIANT=WEIGHT,..."`
+
+	operatorList = "the operators are in (=), not_in (!=), starts_with, ends_with, contains, matches, exists, " +
+		"<, <=, >, >=, num_eq, semver_eq (also _lt, _le, _gt, _ge), before, after and cidr"
 )
 
 // Parse reads a targeting rule. It checks only the syntax:
@@ -116,7 +119,7 @@ func (s *scanner) comparison(c *donav1.Condition, attribute, hint string) {
 	case strings.EqualFold(word, "not"):
 		s.fail(`unknown operator "not": write not_in for "not in", or put "not" before the attribute`)
 	case c.Operator == 0:
-		s.fail("unknown operator %.40q: %s", word, hint)
+		s.fail("unknown operator %.40q: %s; %s", word, hint, operatorList)
 	case strings.HasSuffix(operatorName(word), "_FILE"):
 		c.Values = s.fileValues()
 	case c.Operator != donav1.Condition_OPERATOR_EXISTS:

@@ -24,9 +24,10 @@ const (
 )
 
 var (
-	columnName = regexp.MustCompile(`^((?i:([a-z]+[ _-]|user)?(id|uuid|e-?mail)s?)|[A-Za-z]*[a-z]I[Dd]s?)$`)
-	quotedCell = regexp.MustCompile(`^"((?:[^"]|"")*)"$`)
-	rounded    = regexp.MustCompile(`^\d[.,]\d+[Ee]\+\d+$`)
+	columnName  = regexp.MustCompile(`^((?i:([a-z]+[ _-]|user)?(id|uuid|e-?mail([ _-]?address(es)?)?)s?)|[A-Za-z]*[a-z]I[Dd]s?)$`)
+	columnTitle = regexp.MustCompile(`(?i)^([a-z]+ )+(id|uuid|e-?mail|address|name|number|key)(e?s)?$`) // an ID if it is quoted
+	quotedCell  = regexp.MustCompile(`^"((?:[^"]|"")*)"$`)
+	rounded     = regexp.MustCompile(`^\d[.,]\d+[Ee]\+\d+$`)
 )
 
 // Parse reads the files of a rule from the command line, and then parses the rule. The
@@ -52,7 +53,7 @@ func read(a *cliapp.App, path string) (ids []string, err error) {
 	for i, line := range strings.Split(string(text), "\n") {
 		// A spreadsheet writes separators for its empty columns.
 		line = strings.TrimRightFunc(textfile.Trim(line), func(r rune) bool { return r == ',' || r == ';' || textfile.IsSpace(r) })
-		if len(ids) == 0 && columnName.MatchString(strings.Trim(line, `"`)) {
+		if len(ids) == 0 && (columnName.MatchString(strings.Trim(line, `"`)) || columnTitle.MatchString(line)) {
 			a.Warnf("%s:%d: skipped the column name %s", path, i+1, line)
 		} else if id, err := parseLine(line); err != nil {
 			return nil, fmt.Errorf("%s:%d: %s %w", path, i+1, limits.Quote(line), err)
@@ -73,6 +74,17 @@ func read(a *cliapp.App, path string) (ids []string, err error) {
 	return ids, nil
 }
 
+func columnAdvice(line string) string {
+	const format = "to use one column, pipe cut %s-f 1 FILE to a command with in_file -"
+	if strings.Contains(line, "\t") {
+		return fmt.Sprintf(format, "")
+	}
+	if i := strings.IndexAny(line, ",;"); i >= 0 {
+		return fmt.Sprintf(format, "-d '"+line[i:i+1]+"' ")
+	}
+	return "if it is a heading, delete it"
+}
+
 // parseLine returns the ID on a trimmed line, or "" for a blank line, a comment or
 // Excel's separator hint.
 func parseLine(line string) (string, error) {
@@ -84,7 +96,7 @@ func parseLine(line string) (string, error) {
 	case first == '"' && quotedCell.MatchString(line):
 		id = textfile.Trim(strings.ReplaceAll(line[1:len(line)-1], `""`, `"`))
 	case strings.ContainsAny(line, ",;") || strings.ContainsFunc(line, unicode.IsSpace):
-		return "", errors.New("has several columns or words; write one ID per line, in double quotes if it contains a comma, a semicolon or a space")
+		return "", errors.New("has several columns or words; write one ID per line, in double quotes if it contains a comma, a semicolon or a space; " + columnAdvice(line))
 	case strings.Contains(line, `"`) || first == '[' || first == '`' || unicode.Is(unicode.Quotation_Mark, first):
 		return "", errors.New("has brackets or quotation marks; write one ID per line, bare or in double quotes")
 	}

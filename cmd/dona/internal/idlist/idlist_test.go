@@ -84,3 +84,26 @@ flags:
 		t.Errorf("a missing list: %v", err)
 	}
 }
+
+func TestHeadingsOfSeveralWords(t *testing.T) {
+	for _, heading := range []string{"Email Address", `"E-mail address"`, "email_address", "Customer Number", "User Name", "Billing Account ID"} {
+		if got, err := parseStdin(heading + "\nkim\n"); err != nil || !slices.Equal(got, []string{"kim"}) {
+			t.Errorf("%s: got %q, %v", heading, got, err)
+		}
+	}
+	for _, id := range []string{"team_a_id", "user_name", "Lucky Number"} {
+		if got, err := parseStdin(`"` + id + `"`); err != nil || !slices.Equal(got, []string{id}) {
+			t.Errorf("%s: got %q, %v", id, got, err)
+		}
+	}
+}
+
+func TestErrorsSuggestTheCorrection(t *testing.T) {
+	for content, want := range map[string]string{
+		"id,email\n": "cut -d ',' -f 1", "id;email\n": "cut -d ';' -f 1", "id\temail\n": "cut -f 1", "Beta testers\nkim\n": "if it is a heading, delete it",
+	} {
+		if _, err := parseStdin(content); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want an error with %q", content, err, want)
+		}
+	}
+}
