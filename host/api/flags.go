@@ -102,8 +102,11 @@ func flagChange(c *statev1.FlagChangeRecord, notes ...string) *donav1.FlagChange
 	if c.Action == "" {
 		notes = append(notes, "the record of this change is corrupt")
 	}
-	text := func(d *statev1.FlagDefinition) string {
-		rule := flaghistory.Join(d)
+	before, after := flaghistory.Join(c.Before), flaghistory.Join(c.After)
+	if !slices.Equal(c.Before.GetListsSha256(), c.After.GetListsSha256()) {
+		notes = append(notes, apply.ListChanges(before, after)...)
+	}
+	text := func(d *statev1.FlagDefinition, rule *donav1.FlagRule) string {
 		if d != nil && rule == nil {
 			return "# The rules of this definition were not kept.\n"
 		}
@@ -111,7 +114,7 @@ func flagChange(c *statev1.FlagChangeRecord, notes ...string) *donav1.FlagChange
 		return asYAML
 	}
 	return &donav1.FlagChange{
-		Number: c.Number, UnixMs: c.UnixMs, Actor: c.Actor, Reason: c.Reason, Action: c.Action, Before: text(c.Before), After: text(c.After), Notes: notes,
+		Number: c.Number, UnixMs: c.UnixMs, Actor: c.Actor, Reason: c.Reason, Action: c.Action, Before: text(c.Before, before), After: text(c.After, after), Notes: notes,
 	}
 }
 

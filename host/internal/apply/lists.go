@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -46,9 +47,9 @@ func (s *setting) brief() string {
 	return render(flagCodec(f))
 }
 
-// previewLists reports the values that an update adds and removes, for each attribute with
+// ListChanges reports the values that an update adds and removes, for each attribute with
 // a long list. The hash in the brief text also shows values that move between conditions.
-func previewLists(c *donav1.SettingChange, old, next *donav1.FlagRule) {
+func ListChanges(old, next *donav1.FlagRule) (changes []string) {
 	var attributes []string
 	for _, condition := range slices.Concat(flagrule.AllConditions(old), flagrule.AllConditions(next)) {
 		if name := condition.GetAttribute(); old != nil && next != nil && flagrule.IsLong(condition) && !slices.Contains(attributes, name) {
@@ -59,13 +60,14 @@ func previewLists(c *donav1.SettingChange, old, next *donav1.FlagRule) {
 		report := func(verb string, from, without map[string]bool) {
 			values := slices.DeleteFunc(slices.Collect(maps.Keys(from)), func(v string) bool { return without[v] })
 			if slices.Sort(values); len(values) > 0 {
-				addImpact(c, "%s listed values of %s (%d): %s", verb, name, len(values), summarize(values))
+				changes = append(changes, fmt.Sprintf("%s listed values of %s (%d): %s", verb, name, len(values), summarize(values)))
 			}
 		}
 		before, after := listedValues(old, name), listedValues(next, name)
 		report("adds", after, before)
 		report("removes", before, after)
 	}
+	return changes
 }
 
 func listedValues(f *donav1.FlagRule, attribute string) map[string]bool {

@@ -103,7 +103,7 @@ func (p *plan) compare(stored, desired *spec) {
 	shownBefore, shownAfter := p.redacted(stored).settings(), p.redacted(desired).settings()
 	record := func(path, action string) {
 		c := &donav1.SettingChange{Path: path, Action: action, Before: shownBefore[path].brief(), After: shownAfter[path].brief()}
-		previewLists(c, have[path].flag(), want[path].flag())
+		c.Impact = ListChanges(have[path].flag(), want[path].flag())
 		previewFlag(c, have[path].flag(), want[path].flag())
 		p.warnAboutFlag(want[path].flag())
 		p.result.Changes = append(p.result.Changes, c)
