@@ -40,10 +40,103 @@ func Warnings(f *donav1.FlagRule) (warnings []string) {
 	if hasFourPartVersion(f) {
 		warnings = append(warnings, name+" has a version of four numbers, so SDKs before 0.3.0 treat it as invalid; write three numbers if you have such clients")
 	}
-	if f.GetDisabled() && slices.ContainsFunc(f.Values, func(v *donav1.FlagValue) bool { return v.Variant == f.DefaultVariant && v.Json == "true" }) {
-		warnings = append(warnings, name+" is disabled, so every request gets its default, which is true; to turn it off, set the default to false")
+	if text := switchWarning(f); text != "" {
+		warnings = append(warnings, name+" "+text)
+	}
+	for _, text := range slices.Concat(shadowedRules(f), misreadRules(f), mistypedNames(f)) {
+		warnings = append(warnings, name+": "+text)
 	}
 	return warnings
+}
+
+// switchWarning reports a bool flag that its kill switch does not turn on and off, or returns "".
+func switchWarning(f *donav1.FlagRule) string {
+	if f.GetType() != donav1.FlagType_FLAG_TYPE_BOOL {
+		return ""
+	}
+	values := map[string]string{}
+	for _, v := range f.Values {
+		values[v.Variant] = v.Json
+	}
+	results := Selects(&donav1.FlagRule{Targeting: f.Targeting})
+	if f.RolloutVariant != "" { // also at 0%, which is a stage of a launch
+		results = append(results, f.RolloutVariant)
+	}
+	switch fallback := values[f.DefaultVariant]; {
+	case fallback == "true" && f.Disabled:
+		return "is disabled, so every request gets its default, which is true; to turn it off, set the default to false"
+	case slices.ContainsFunc(results, func(variant string) bool { return values[variant] != fallback }):
+	case fallback == "true":
+		return "serves true even when it is disabled; for a working kill switch, set the default to false and serve true to 100%"
+	case len(results) > 0:
+		return "serves false even when it is enabled; serve true in a rule or to a percentage"
+	}
+	return ""
+}
+
+// misreadRules reports the prerequisites and rules that do not mean what they appear to.
+func misreadRules(f *donav1.FlagRule) (warnings []string) {
+	add := func(noun string, index int, text string) {
+		if text != "" {
+			warnings = append(warnings, fmt.Sprintf("%s %d %s", noun, index+1, text))
+		}
+	}
+	for i, c := range f.GetPrerequisites() {
+		add("prerequisite", i, notationWarning(c))
+	}
+	for i, t := range f.GetTargeting() {
+		for _, c := range Conditions(t) {
+			add("rule", i, notationWarning(c))
+		}
+		add("rule", i, bucketingWarning(t))
+	}
+	return warnings
+}
+
+// bucketingWarning reports a rule that has "by" on only one of its percentage and its split.
+func bucketingWarning(t *donav1.TargetingRule) (warning string) {
+	const format = `hashes the unit for its %s, so users with the same %s get different results; add "by %[2]s" after the %[1]s, or "by @unit" if that is intended`
+	split := splitAttribute(t)
+	for _, c := range t.GetConditions() {
+		switch cohort := hashedAttribute(c.GetBucketing()); {
+		case split == "" || c.GetBasisPoints() == 0:
+		case cohort == split:
+			return ""
+		case t.Bucketing.GetAttribute() == "":
+			warning = fmt.Sprintf(format, "split", quote(cohort, ""))
+		case c.Bucketing.GetAttribute() == "" && isPartial(c):
+			warning = fmt.Sprintf(format, "percentage", quote(split, ""))
+		}
+	}
+	return warning
+}
+
+// mistypedNames reports the unnamed strings that resemble the name of another value.
+func mistypedNames(f *donav1.FlagRule) (warnings []string) {
+	for _, v := range f.GetValues() {
+		if v.Json != `"`+v.Variant+`"` {
+			continue
+		}
+		resembles := func(other *donav1.FlagValue) bool {
+			return isTypo(v.Variant, other.Variant) && other.Variant != ImplicitName(other.Json)
+		}
+		if i := slices.IndexFunc(f.Values, resembles); i >= 0 {
+			warnings = append(warnings, fmt.Sprintf("%s is served as that string, not as a named value; write %s, or give the string a name", v.Json, f.Values[i].Variant))
+		}
+	}
+	return warnings
+}
+
+// isTypo reports whether two names differ only in case and in one edit or transposition.
+func isTypo(a, b string) bool {
+	a, b = strings.ToLower(a), strings.ToLower(b)
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	return max(len(a), len(b)) <= 1 || len(a) == 2 && a[1:]+a[:1] == b
 }
 
 // isStoredList recognizes the lists that releases up to 0.2.0 stored as one value, and

@@ -48,6 +48,7 @@ func flagSetCommand(a *cliapp.App) *cobra.Command {
 routes requests to a variant. Omitted options keep their values. The command fails if
 the flag is modified concurrently, so no update is lost.
 
+  dona flag set shop search --type bool --default false --percent 100 --disabled
   dona flag set shop dark --type bool --default false --value true --percent 10
   dona flag set shop dark --match 'country in CH,DE and plan = pro -> true'
   dona flag set checkout new-ui --percent 10 --variant v2

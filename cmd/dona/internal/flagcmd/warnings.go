@@ -36,6 +36,9 @@ func warnAboutTypo(a *cliapp.App, c *cliapp.Conn, config *donav1.ConfigSnapshot,
 		reply, _ := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
 		hint = suggest("service", config.Service, reply.GetServices())
 	}
+	if hint == "" && !flagrule.Routes(now) && (now.RolloutVariant != "" || len(now.Targeting) > 0) {
+		return // a complete definition that starts disabled
+	}
 	a.Warnf("flag %s of %s %s%s", now.Flag, config.Service, problem, hint)
 }
 
