@@ -33,6 +33,7 @@ export function served(rule: FlagRule, enabled: boolean) {
     Boolean,
   );
   if (!enabled || !stages.length) return `Always ${fallback}`;
+  if (points === 10000 && !rules && !rule.prerequisites) return `Always ${result(rule, rule.rollout_variant)}`;
   const condition = rule.prerequisites ? `With ${plural(rule.prerequisites.length, "prerequisite")} met: ` : "";
   return `${condition}${stages.join(", then ")}; otherwise ${fallback}`;
 }

@@ -431,6 +431,106 @@ step("shows what the switch serves, and keeps values that it does not edit", asy
   assert.match(await definition(), /id in 12345678901234567891 /);
 });
 
+step("creates an on/off switch that a stock OFREP client follows", async () => {
+  const { token } = JSON.parse(await dona("token create stock --role evaluator --service web --json"));
+  async function clientGets(value) {
+    writeFileSync(
+      "cases.json",
+      JSON.stringify([{ Flag: "search", Fallback: !value, Context: { targetingKey: "u1" } }]),
+    );
+    const client = `node "$TEST_OFREP/evaluate.js" node ${origin}/services/web ${token} 1`;
+    await until(
+      async () => JSON.parse(await sh(`NODE_EXTRA_CA_CERTS=$DONA_IDENTITY/bundle.pem ${client}`))[0].value === value,
+    );
+  }
+  await open("services/web/new/flag");
+  await field("Name").fill("search");
+  if (TEST_SCREENSHOTS) await photograph("new-flag");
+  await button("Review changes").click();
+  await dialog().waitFor();
+  assert.deepEqual(await dialog().locator(".notice.warn").allInnerTexts(), []);
+  await confirm("Save");
+  await sees("When enabled", card("Details"));
+  assert.match(await card("Details").innerText(), /When enabled\s+Always true\s+When disabled\s+Always false/);
+  await clientGets(false);
+  for (const [verb, value] of [
+    ["Enable", true],
+    ["Disable", false],
+  ]) {
+    await page.getByRole("switch", { checked: !value }).click();
+    await confirm(verb);
+    await clientGets(value);
+  }
+  if (TEST_SCREENSHOTS) await photograph("new-switch");
+  await link("Edit").click();
+  await addItem("Rule", 1, "plan = pro -> true");
+  await sees("The 100% below covers all other users");
+});
+
+step("shows errors beside their fields, joins pasted IDs and warns about rules", async () => {
+  const errorOf = (name) =>
+    field(name).evaluate((input) => document.getElementById(input.getAttribute("aria-describedby"))?.textContent ?? "");
+  await open("services/web/new/flag");
+  await field("Name").fill("two words");
+  await page.getByRole("combobox").selectOption("number");
+  await button("Review changes").click();
+  await page.getByRole("alert").first().waitFor();
+  assert.match(await errorOf("Name"), /two words/);
+  assert.equal(await errorOf("Default value"), "Enter a default value");
+  await page.getByRole("combobox").selectOption("bool");
+  await field("Name").fill("offer.v2");
+  await addItem("Rule", 1, "");
+  await addItem("Rule", 2, "plan <em>is pro -> true");
+  assert.equal(await field("Percentage of units").inputValue(), "", "a rule must not leave the flag on for everyone");
+  await field("Percentage of units").fill("200");
+  await button("Review changes").click();
+  await sees("Unknown operator", card("Rules"));
+  assert.match(await errorOf("Rule 2"), /^Unknown operator "<em>is".*starts_with/);
+  assert.match(await errorOf("Percentage of units"), /100/);
+  assert.equal(await errorOf("Rule 1"), "");
+  await field("Rule 2").and(page.locator(":focus")).waitFor();
+  await page.getByText("Operators and examples").click();
+  await inspect("field-errors");
+  const examples = await card("Rules").locator("details code").allInnerTexts();
+  assert.ok(examples.length > 10);
+  const flags = examples.map((text, i) => [
+    `f${i}`,
+    { type: "bool", match: [text.includes("->") ? text : `${text} -> true`] },
+  ]);
+  writeFileSync(
+    "help.yaml",
+    JSON.stringify({
+      service: "help",
+      segments: { staff: {} },
+      flags: { "new-ui": { type: "bool" }, ...Object.fromEntries(flags) },
+    }),
+  );
+  assert.doesNotMatch(await sh("dona validate -f help.yaml 2>&1"), /warning/);
+
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  for (const [typed, pasted, want] of [
+    ["", "a = b\nand c = d", "a = b\nand c = d"],
+    ["id in ", "1,kim\n2,lee", "id in 1,kim\n2,lee"],
+    ["a = b -> ", "[\n1\n]", "a = b -> [\n1\n]"],
+    ["@unit in ", 'u1\r\n\r\n"u,2"\r\nKim Lee\r\n', '@unit in u1,"u,2","Kim Lee"'],
+  ]) {
+    await field("Rule 2").fill(typed);
+    await page.evaluate((text) => navigator.clipboard.writeText(text), pasted);
+    await field("Rule 2").press("Control+V");
+    assert.equal(await field("Rule 2").inputValue(), want);
+  }
+  assert.equal(await errorOf("Rule 2"), "");
+  await page.keyboard.insertText(" and total > 1,500 -> false");
+  await field("Rule 1").fill("100% -> true");
+  await field("Percentage of units").fill("");
+  await button("Review changes").click();
+  await sees("rule 2 is unreachable", dialog());
+  await sees("1500 or 1.500", dialog());
+  if (TEST_SCREENSHOTS) await photograph("warnings");
+  await confirm("Save");
+  assert.match(await definition(), /@unit in u1,"u,2","Kim Lee" and/);
+});
+
 step("creates a routing flag", async () => {
   await open("services/web/new/flag");
   await field("Name").fill("route");
@@ -525,8 +625,18 @@ step("starts a rollout from the template", async () => {
   await sees("Starts a rollout; step 1 of 3 moves 7% of users to v2");
   await sees("percent: 30%", dialog());
   await inspect("rollout");
+  await field("Reason").fill(`ticket 12 ${markup}`);
   await confirm("Start");
   await sees("v2 7%", card("Traffic split"));
+  await sees(`ticket 12 ${markup}`);
+  const burst = [30, 0, 0].map((requests, i) => ({ unix_ms: 1000 * (i + 1), stable: { requests, window_seconds: 1 } }));
+  await page.route("**/GetRollout", async (route) =>
+    route.fulfill({ json: { ...(await (await route.fetch()).json()), points: burst } }),
+  );
+  await page.mouse.move(0, 0);
+  await sees(/^v1 10(\.0+)?$/, card("Requests per second"));
+  if (TEST_SCREENSHOTS) await photograph("rollout-reason");
+  await page.unrouteAll({ behavior: "wait" });
   await open("services/web");
   await button("Start rollout").click();
   await sees("Wait for it or abort it first");

@@ -15,6 +15,8 @@ type Props = {
   names: [stable?: string, canary?: string];
   format: (value: number) => string;
   limit?: number;
+  /** Summarize by the mean, because the last point of bursty traffic is often 0. */
+  average?: boolean;
 };
 
 const height = 170;
@@ -111,12 +113,14 @@ function Plot({ title, times, stable, canary, format, limit, onHover }: Props & 
   );
 }
 
-/** Plots canary beside stable. The legend shows the hovered values, or the last measured. */
+/** Plots canary beside stable. The legend shows the hovered values, or else the mean or the last measured. */
 export function Chart(props: Props) {
-  const { title, times, stable, canary, names, format, limit } = props;
+  const { title, times, stable, canary, names, format, limit, average } = props;
   const [hover, setHover] = useState<number | undefined>(undefined);
   const reading = (values: Values) => {
-    const value = hover === undefined ? values.findLast((v) => v !== null) : values[hover];
+    const measured = values.filter((v) => v !== null);
+    const summary = average && measured.length ? measured.reduce((a, b) => a + b) / measured.length : measured.at(-1);
+    const value = hover === undefined ? summary : values[hover];
     return typeof value === "number" ? format(value) : none;
   };
   if ([...stable, ...canary].every((value) => value === null)) {
@@ -126,8 +130,10 @@ export function Chart(props: Props) {
       </Card>
     );
   }
+  const summaryName = average ? "Average" : "Latest";
+  const caption = hover === undefined ? summaryName : clock(Number(times[hover]) * 1000);
   return (
-    <Card title={title} actions={hover !== undefined && <span class="note">{clock(Number(times[hover]) * 1000)}</span>}>
+    <Card title={title} actions={<span class="note">{caption}</span>}>
       <div class="legend">
         <span>
           <i class="stable" />

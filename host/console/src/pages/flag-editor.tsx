@@ -9,8 +9,8 @@ import { useQuery } from "../query";
 import { flagLink, serviceLink } from "../router";
 import { apply, diff, joinObject, serviceFile, splitObject } from "../service-file";
 import { usePermissions } from "../session";
-import { Draft, type Edits } from "./flag-draft";
-import { FlagFields, SegmentFields, Text } from "./flag-form";
+import { Draft, type Edits, inputKey, preset } from "./flag-draft";
+import { describedBy, FieldError, FlagFields, SegmentFields, Text } from "./flag-form";
 
 type Props = { service: string; flag?: string; segment: boolean };
 
@@ -19,21 +19,25 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
   const [name, setName] = useState(flagName(flag));
   const [edits, setEdits] = useState<Edits>(flag || segment ? {} : { type: "bool" });
   const [conflict, setConflict] = useState<FlagDetail>();
-  const [problem, setProblem] = useState("");
+  const [problems, setProblems] = useState(new Map<string, string>());
   const [busy, setBusy] = useState(false);
   const stored = useMemo(() => splitObject(base?.definition_json), [base]);
-  const draft = new Draft(stored, edits);
-  const form = { draft, edit: (more: Edits) => setEdits((earlier) => ({ ...earlier, ...more })) };
+  const draft = new Draft(stored, flag ? edits : { ...preset(edits), ...edits });
+  const form = { draft, problems, edit: (more: Edits) => setEdits((earlier) => ({ ...earlier, ...more })) };
   const key = (segment ? segmentPrefix : "") + name.trim();
+  const section = segment ? "segments" : "flags";
+  const problem = problems.get("");
+  const nameError = problems.get(inputKey("name", { text: name }));
+  useLayoutEffect(() => document.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [problems]);
 
   async function review() {
-    const request = serviceFile(service, [[segment ? "segments" : "flags", joinObject([[name.trim(), draft.json()]])]]);
+    const request = serviceFile(service, [[section, joinObject([[name.trim(), draft.json()]])]]);
     // The flag is read after the revision, so a change between the two makes Apply fail.
     const preview = async (hint = "") => {
       const changes = await diff(request);
       const current = await loadFlag(service, key);
       if (current?.definition === base?.definition) return changes;
-      if (!flag) throw new Error(`${name} already exists. Choose another name, or edit it on its page.`);
+      if (!flag) throw new Error(`The name ${name} already exists. Choose another, or edit it on its page.`);
       setConflict(current ?? { definition_json: base?.definition_json });
       throw new Error(
         `${name} was ${current ? "changed" : "deleted"} while you were editing it. Nothing was saved, and your edits are kept.${hint}`,
@@ -64,8 +68,8 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
 
   const submit = onSubmit(async () => {
     setBusy(true);
-    setProblem("");
-    await review().catch((error: Error) => setProblem(error.message));
+    setProblems(new Map());
+    await review().catch((error: Error) => setProblems(draft.locate(error.message, section, name)));
     setBusy(false);
   });
   // The keys of routing and value flags exclude each other.
@@ -79,7 +83,7 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
   const rebase = () => {
     setBase(conflict);
     setConflict(undefined);
-    setProblem("");
+    setProblems(new Map());
   };
   // The host abridges or omits a large definition, and saving that would lose rules.
   if (base && (!base.definition_json || /\.\.\. \(\d+ values, sha256 /.test(base.definition_json)))
@@ -94,13 +98,24 @@ function Editor({ service, flag, segment, opened }: Props & { opened?: FlagDetai
       <Card
         title="General"
         note={
-          draft.checked("disabled") && "This flag stays disabled when you save. A new default is served immediately."
+          draft.checked("disabled") &&
+          (flag
+            ? "This flag stays disabled when you save. A new default is served immediately."
+            : "This flag starts disabled and serves its default. After you save, its switch turns it on.")
         }
       >
         <div class="body fields">
           <label>
             Name
-            <input required disabled={!!flag} value={name} onInput={(event) => setName(event.currentTarget.value)} />
+            <input
+              required
+              aria-label="Name"
+              {...describedBy("name", nameError)}
+              disabled={!!flag}
+              value={name}
+              onInput={(event) => setName(event.currentTarget.value)}
+            />
+            <FieldError id="name" error={nameError} />
           </label>
           {!segment && (
             <label>

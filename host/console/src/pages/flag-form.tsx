@@ -1,31 +1,72 @@
+import { useId } from "preact/hooks";
 import { Card, type Parent } from "../components/layout";
-import type { Draft, Edits, Item } from "./flag-draft";
+import { type Draft, type Edits, type Item, inputKey } from "./flag-draft";
+import { joinColumn, RuleHelp } from "./rule-input";
 
-type Form = { draft: Draft; edit: (edits: Edits) => void };
+type Form = { draft: Draft; problems: Map<string, string>; edit: (edits: Edits) => void };
 type Field = Form & { label: string; field: string; hint?: string };
-type TextProps = { label: string; value: string; hint?: string; onInput: (text: string) => void };
+type TextProps = {
+  label: string;
+  value: string;
+  hint?: string;
+  error?: string;
+  isRule?: boolean;
+  onInput: (text: string) => void;
+};
+
+export const describedBy = (id: string, error?: string) =>
+  error ? { "aria-invalid": true, "aria-describedby": id } : {};
+
+export function FieldError({ id, error }: { id: string; error?: string }) {
+  return error ? (
+    <span id={id} class="field-error bad lines" role="alert">
+      {error}
+    </span>
+  ) : null;
+}
 
 /** A text area, because an input would drop line breaks. */
-function Code({ label, value, hint, onInput }: TextProps) {
+function Code({ label, value, hint, error, isRule, onInput }: TextProps) {
+  const id = useId();
+  function paste(event: ClipboardEvent) {
+    const input = event.currentTarget as HTMLTextAreaElement;
+    const list = joinColumn(input.value.slice(0, input.selectionStart), event.clipboardData?.getData("text") ?? "");
+    if (!list) return;
+    event.preventDefault();
+    input.setRangeText(list, input.selectionStart, input.selectionEnd, "end");
+    onInput(input.value);
+  }
   return (
-    <textarea
-      class="code grow"
-      rows={1}
-      spellcheck={false}
-      aria-label={label}
-      placeholder={hint}
-      value={value}
-      onInput={(event) => onInput(event.currentTarget.value)}
-    />
+    <>
+      <textarea
+        class="code grow"
+        rows={1}
+        spellcheck={false}
+        aria-label={label}
+        placeholder={hint}
+        value={value}
+        onInput={(event) => onInput(event.currentTarget.value)}
+        onPaste={isRule ? paste : undefined}
+        {...describedBy(id, error)}
+      />
+      <FieldError id={id} error={error} />
+    </>
   );
 }
 
-export function Text({ draft, edit, label, field, hint }: Field) {
+export function Text({ draft, problems, edit, label, field, hint }: Field) {
+  const error = problems.get(inputKey(field, { text: draft.text(field) }));
   return (
     // biome-ignore lint/a11y/noLabelWithoutControl: Code renders the control
     <label class={field}>
       {label}
-      <Code label={label} hint={hint} value={draft.text(field)} onInput={(text) => edit({ [field]: text })} />
+      <Code
+        label={label}
+        hint={hint}
+        error={error}
+        value={draft.text(field)}
+        onInput={(text) => edit({ [field]: text })}
+      />
     </label>
   );
 }
@@ -43,7 +84,7 @@ function Check({ draft, edit, label, field }: Field) {
   );
 }
 
-function List({ draft, edit, label, field, hint, note, children }: Field & Parent & { note: string }) {
+function List({ draft, problems, edit, label, field, hint, note, children }: Field & Parent & { note: string }) {
   const items = draft.items(field);
   const splice = (start: number, remove: number, ...added: Item[]) =>
     edit({ [field]: items.toSpliced(start, remove, ...added) });
@@ -72,6 +113,8 @@ function List({ draft, edit, label, field, hint, note, children }: Field & Paren
             label={`${label} ${i + 1}`}
             hint={hint}
             value={item.text}
+            error={problems.get(inputKey(field, item))}
+            isRule={field !== "values"}
             onInput={(text) => splice(i, 1, { ...item, text })}
           />
           {field === "match" && (
@@ -102,13 +145,16 @@ export function SegmentFields(form: Form) {
       field="match"
       hint="email ends_with @example.com"
       note="A unit is in the segment if any rule matches."
-    />
+    >
+      <RuleHelp conditionsOnly />
+    </List>
   );
 }
 
 export function FlagFields(form: Form) {
   const type = form.draft.type();
   const routing = type === "routing";
+  const everyone = Number.parseFloat(form.draft.text("percent")) === 100 && form.draft.items("match").length > 0;
   const example = { bool: "true", number: "25", json: '{"limit": 25}', string: "blue" }[type] ?? "v2";
   return (
     <>
@@ -118,14 +164,18 @@ export function FlagFields(form: Form) {
         field="require"
         hint="flag(new-ui)"
         note="All must match before the rules and the percentage apply."
-      />
+      >
+        <RuleHelp conditionsOnly />
+      </List>
       <List
         {...form}
         label="Rule"
         field="match"
         hint={`country in CH,DE and segment(staff) -> ${example}`}
-        note="The first rule that matches decides."
-      />
+        note={`The first rule that matches decides.${everyone ? " The 100% below covers all other users; lower it to limit the flag to your rules." : ""}`}
+      >
+        <RuleHelp />
+      </List>
       <Card title="If no rule matches">
         <div class="body fields">
           <Text {...form} label="Percentage of units" field="percent" hint="0%" />

@@ -27,6 +27,7 @@ export function RolloutCharts({ detail }: { detail: RolloutDetail }) {
       <Chart
         title="Requests per second"
         format={decimal}
+        average
         {...series((s) => (s.window_seconds ? num(s.requests) / s.window_seconds : null))}
       />
       <Chart

@@ -180,6 +180,9 @@ export function Rollout({ service, id }: { service: string; id?: string }) {
   const { change } = usePermissions();
   const query = useQuery("GetRollout", { service, id }, 1000);
   const { status, current, started_unix_ms: started, ended_unix_ms: ended } = query.data ?? {};
+  // The apply that starts a rollout is audited in the same transaction, and so has the same time.
+  const startEntry = { service, kinds: ["service.apply"], from_unix_ms: started, to_unix_ms: started };
+  const reason = useQuery("ListAuditEntries", started ? startEntry : null, Infinity).data?.entries?.[0]?.detail?.reason;
   return (
     <Page
       title={status ? `${service} ${transition(status)}` : "Rollout"}
@@ -194,6 +197,7 @@ export function Rollout({ service, id }: { service: string; id?: string }) {
             Started <Ago ms={started} />
             {isLive(status) && status.seconds_left && ` · About ${duration(1000 * status.seconds_left)} left`}
             {ended && ` · Ran for ${duration(num(ended) - num(started))}`} · {status.id}
+            {reason && ` · Reason: ${reason}`}
           </>
         )
       }
