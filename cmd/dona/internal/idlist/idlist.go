@@ -24,8 +24,8 @@ const (
 )
 
 var (
-	columnName  = regexp.MustCompile(`^((?i:([a-z]+[ _-]|user)?(id|uuid|e-?mail([ _-]?address(es)?)?)s?)|[A-Za-z]*[a-z]I[Dd]s?)$`)
-	columnTitle = regexp.MustCompile(`(?i)^([a-z]+ )+(id|uuid|e-?mail|address|name|number|key)(e?s)?$`) // an ID if it is quoted
+	columnName  = regexp.MustCompile(`^((?i:([a-z]+[ _-]|user)?(id|uuid|e-?mail)s?)|[A-Za-z]*[a-z]I[Dd]s?)$`)
+	columnTitle = regexp.MustCompile(`(?i)^([a-z][a-z-]* )+(id|uuid|e-?mail|address|name|number|key)(e?s)?$`) // an ID if it is quoted
 	quotedCell  = regexp.MustCompile(`^"((?:[^"]|"")*)"$`)
 	rounded     = regexp.MustCompile(`^\d[.,]\d+[Ee]\+\d+$`)
 )

@@ -86,12 +86,12 @@ flags:
 }
 
 func TestHeadingsOfSeveralWords(t *testing.T) {
-	for _, heading := range []string{"Email Address", `"E-mail address"`, "email_address", "Customer Number", "User Name", "Billing Account ID"} {
+	for _, heading := range []string{"Email Address", "E-mail address", "Customer Number", "User Name", "Billing Account ID"} {
 		if got, err := parseStdin(heading + "\nkim\n"); err != nil || !slices.Equal(got, []string{"kim"}) {
 			t.Errorf("%s: got %q, %v", heading, got, err)
 		}
 	}
-	for _, id := range []string{"team_a_id", "user_name", "Lucky Number"} {
+	for _, id := range []string{"team_a_id", "email_address", "Lucky Number"} {
 		if got, err := parseStdin(`"` + id + `"`); err != nil || !slices.Equal(got, []string{id}) {
 			t.Errorf("%s: got %q, %v", id, got, err)
 		}
