@@ -174,3 +174,23 @@ func FuzzCSV(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyAddressInFreeText(t *testing.T) {
+	for line, want := range map[string]string{
+		`<Proxy US 0.11s [HTTPS] 192.0.2.1:80>`:             bare,
+		`<Proxy -- 0.32s [HTTP: High, HTTPS] 192.0.2.1:80>`: bare,
+		`192.0.2.1:80 90ms UA [TOV "Net"]`:                  bare,
+		`socks5://192.0.2.1:80 90ms UA [TOV "Net"]`:         "socks5://" + bare,
+		`<Proxy US 0.11s [HTTPS] 192.0.2.1:99999>`:          "line 1: ",
+		`<Proxy US 192.0.2.2:80> <Proxy "x"y 192.0.2.1:80>`: "line 1: ",
+		// A login must not be dropped.
+		`<Proxy US 0.11s [HTTPS] al:s3cret@192.0.2.1:80>`: "line 1: ",
+		`192.0.2.1:80 al "s3cret`:                         "line 1: ",
+		`192.0.2.1:80 al "s3"cret`:                        "line 1: ",
+		`192.0.2.1:80 al s3cret [US]`:                     "line 1: ",
+	} {
+		if got := describe(line, Options{}); got != want && (want != "line 1: " || !strings.HasPrefix(got, want)) {
+			t.Errorf("%s: got %s, want %s", line, got, want)
+		}
+	}
+}

@@ -141,6 +141,11 @@ func (r *Reader) addLine(raw string) {
 				e, err = whole, nil
 			}
 		}
+		if err != nil && e.row == nil && r.template == nil {
+			if only, ok := onlyAddress(line); ok {
+				e, err = only, nil
+			}
+		}
 		r.add(e, err)
 	}
 	for i := 0; i < len(proxies) && r.advance(0); i++ {
@@ -151,6 +156,24 @@ func (r *Reader) addLine(raw string) {
 		r.add(e, err)
 	}
 }
+
+// onlyAddress finds the single IP:PORT in a line that has a note in brackets, as proxy scanners
+// print it. Other text, which may be a title or a login with a typing error, is not searched.
+func onlyAddress(line string) (e Entry, ok bool) {
+	if len(line) > MaxLine || !bracketedNote.MatchString(line) || jsonStart.MatchString(line) {
+		return e, false
+	}
+	found := 0
+	for word := range strings.FieldsSeq(line) {
+		if candidate, err := parseWord(strings.Trim(word, "<>")); err == nil && isAddress(candidate.Host) {
+			e, found = candidate, found+1
+		}
+	}
+	e.layout += " and ignored notes"
+	return e, found == 1 && e.Credential.IsZero() && e.row == nil
+}
+
+var bracketedNote = regexp.MustCompile(`\s\[.*\]`)
 
 func (r *Reader) parse(line string) (Entry, error) {
 	switch {
