@@ -102,6 +102,9 @@ func (q *Request) parseTarget(uri []byte) (err error) {
 		return err
 	}
 	if len(uri) < len(scheme) || !bytes.EqualFold(uri[:len(scheme)], scheme) {
+		if bytes.HasPrefix(uri, []byte("/")) {
+			return malformed("this is a forward proxy, so the request target must be an absolute http:// URL; try: curl -x http://THIS_ADDRESS https://example.com/")
+		}
 		return malformed("request target must be an absolute http:// URL; use CONNECT for https and other schemes: %.40q", uri)
 	}
 	uri = uri[len(scheme):]
