@@ -247,7 +247,13 @@ func (c *client) settle(w *way) {
 		c.s.Report(o)
 	}
 	if result.ProxyID == "" {
+		if len(c.failures) > 0 {
+			c.countFailure()
+		}
 		return
+	}
+	if b := w.binding; b != nil && b.failures.Load() > 0 && (w.proved || !c.q.Connect) {
+		b.failures.Store(0)
 	}
 	if len(c.tried) > 0 {
 		c.moveBinding(w)

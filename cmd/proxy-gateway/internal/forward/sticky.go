@@ -4,14 +4,19 @@ import (
 	"container/list"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
 )
 
 // maxSticky limits the bindings. Beyond it, the least recently used one is evicted.
 const maxSticky = 1 << 16
+
+// moveAfter is how many requests in a row must fail without a retry to move a failover session.
+const moveAfter = 2
 
 // sticky binds sessions to proxies. A binding is made under the same lock as the pick, so
 // concurrent first requests share a proxy. Callers of its methods hold mu.
@@ -28,7 +33,8 @@ type binding struct {
 	key         sessionKey
 	proxyID     string
 	since, used time.Time
-	uses        int // requests that connected through the proxy; 0 = provisional
+	uses        int          // requests that connected through the proxy; 0 = provisional
+	failures    atomic.Int32 // towards moveAfter; a success resets it without the lock
 }
 
 // find returns a binding that has not expired, or nil.
@@ -102,6 +108,11 @@ func (c *client) choose(routing *worker.Routing) (lease Lease, why shortage) {
 }
 
 func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) (lease Lease, why shortage) {
+	if b != nil && !strict && c.count == 0 && b.failures.Load() >= moveAfter {
+		if lease = c.rebind(routing, b); lease != nil {
+			return lease, why
+		}
+	}
 	if b != nil {
 		ejected, banned := c.s.outliers.Excluded(routing, b.proxyID)
 		banned = banned || c.hasBanned(b.proxyID)
@@ -125,6 +136,38 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 		c.s.sticky.add(c.sessionKey(routing), lease.ProxyID())
 	}
 	return lease, why
+}
+
+// rebind binds a session to another proxy. If none is free, it returns nil and the session stays.
+func (c *client) rebind(routing *worker.Routing, b *binding) Lease {
+	c.tried = append(c.tried, b.proxyID)
+	lease, _ := c.rotate(routing)
+	c.tried = c.tried[:len(c.tried)-1]
+	if lease != nil {
+		c.s.sticky.remove(b)
+		c.s.sticky.add(b.key, lease.ProxyID())
+	}
+	return lease
+}
+
+// countFailure counts a failed request against its failover session if no other proxy was tried.
+// Outlier detection cannot blame the proxy until another one has reached the target.
+func (c *client) countFailure() {
+	moves := false
+	c.withBinding(c.routing, func(b *binding, strict bool) {
+		if b == nil || strict {
+			return
+		}
+		for _, f := range c.failures {
+			if f.ProxyID != b.proxyID || f.Cause == outlier.Unrelated {
+				return
+			}
+		}
+		moves = b.failures.Add(1) == moveAfter
+	})
+	if moves {
+		c.s.Log.Warn("sticky proxy keeps failing; the session will try another", "proxy", c.failures[0].ProxyID, "routing", c.routing.Name)
+	}
 }
 
 // confirmBinding records that the request is connected through w. It returns false if a
@@ -167,6 +210,7 @@ func (c *client) moveBinding(w *way) {
 	c.withBinding(c.routing, func(b *binding, strict bool) {
 		if b != nil && !strict && slices.Contains(c.tried, b.proxyID) {
 			b.proxyID, b.since = w.at.proxyID, b.used
+			b.failures.Store(0)
 		}
 	})
 }

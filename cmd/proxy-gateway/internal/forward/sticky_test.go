@@ -84,3 +84,42 @@ func TestStrictDoesNotTryAnother(t *testing.T) {
 		t.Errorf("answered %d, the other proxy was picked %d times", got, r.proxies[1].picked.Load())
 	}
 }
+
+func TestSessionMovesAfterUnretriedFailures(t *testing.T) {
+	const failover, strict = controlplanev1.Stickiness_MODE_FAILOVER, controlplanev1.Stickiness_MODE_STRICT
+	for name, c := range map[string]struct {
+		mode     controlplanev1.Stickiness_Mode
+		proxies  int
+		requests string // + succeeds, - fails without a retry, d has a dead target and is retried
+		want     int    // the proxy of the next request
+	}{
+		"two in a row":   {failover, 3, "+--", 1},
+		"from the start": {failover, 3, "--", 1},
+		"interrupted":    {failover, 3, "+-+-+-", 0},
+		"dead target":    {failover, 3, "+ddd", 0},
+		"only proxy":     {failover, 1, "+---", 0},
+		"strict":         {strict, 3, "+---", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := startMocks(t, c.proxies, func(_ *forward.Options, r *rule) {
+				r.Stickiness, r.turn = &controlplanev1.Stickiness{Mode: c.mode}, nil // the plan prefers the first proxy
+			})
+			for _, step := range c.requests {
+				request := postShop
+				switch step {
+				case '-':
+					p.mocks[0].fault.Store(http.StatusBadGateway)
+				case 'd':
+					request = "GET http://dead.example/ HTTP/1.1\r\nHost: x\r\n\r\n"
+				}
+				if got := p.do(request); (got.status == http.StatusOK) != (step == '+') {
+					t.Fatalf("step %c: %+v", step, got)
+				}
+				p.mocks[0].fault.Store(0)
+			}
+			if got := p.repeat(5, postShop); got[p.mocks[c.want].id] != 5 {
+				t.Errorf("requests by proxy: %v, want all through %s", got, p.mocks[c.want].id)
+			}
+		})
+	}
+}
