@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -18,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/crash"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/proxycheck"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
@@ -135,9 +137,16 @@ type claiming struct {
 	now      int64
 	live     map[string]*statev1.Checker // without the one that claims
 	tasks    []Task
-	fetching int            // tasks that the next run will take, once their records are fetched
-	took     []group        // scopes whose schedule changed
-	room     map[string]int // under caps, by plane/cap
+	fetching int                // tasks that the next run will take, once their records are fetched
+	took     []group            // scopes whose schedule changed
+	room     map[string]int     // under caps, by plane/cap
+	busy     map[capAddress]int // leased tasks
+}
+
+// capAddress is an addressHash under a cap.
+type capAddress struct {
+	capOf
+	hash string
 }
 
 // offer is what a claim knows of a scope.
@@ -160,7 +169,7 @@ func (b *Broker) claim(tx store.Tx, c Claim) (tasks []Task, next time.Duration, 
 	if err := cmp.Or(err, dueErr, laterErr); err != nil {
 		return nil, 0, err
 	}
-	run := claiming{Broker: b, Claim: c, own: own, tx: tx, now: now, live: live, room: map[string]int{}}
+	run := claiming{Broker: b, Claim: c, own: own, tx: tx, now: now, live: live, room: map[string]int{}, busy: map[capAddress]int{}}
 	for scopes := range slices.Chunk(b.order(due, now), claimTogether) {
 		if len(run.tasks) == c.Most {
 			break
@@ -309,6 +318,10 @@ func (c *claiming) cap(o *offer) error {
 			return err
 		}
 	}
+	for _, e := range leased {
+		_, hash, _ := strings.Cut(e.Member, " ")
+		c.busy[capAddress{of, hash}]++
+	}
 	c.room[of.member()] = o.Scope.Most - len(leased)
 	return nil
 }
@@ -326,6 +339,8 @@ func (c *claiming) may(o *offer, t *statev1.Check) bool {
 	interval := milliseconds(c.o.Rules.Interval)
 	late := t.Token != "" // somebody's lease ran out
 	switch by := t.GetHealth().GetBy(); {
+	case o.Cap != "" && c.busy[capAddress{capOf{o.group.plane, o.Cap}, addressHash(t)}] >= proxycheck.PerAddress:
+		return false
 	case slices.Contains(t.Tried, c.Checker) && c.now < t.DueMs+interval:
 		return false // handed over after an inconclusive result
 	case len(by) == 1 && by[0] == c.Checker && c.now < t.DueMs+interval && c.anotherOpinion(o, t):
@@ -394,7 +409,7 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 	t.Generation++
 	t.Holder, t.IssuedMs, t.LeaseMs, t.Windowed = c.Checker, c.now, c.now+milliseconds(rules.lease()), c.own.Outside
 	if t.Capped, t.Cap = o.Cap != "", o.Cap; t.Capped {
-		if err := c.claimed(o); err != nil {
+		if err := c.claimed(o, t); err != nil {
 			return nil, false, err
 		}
 	}
@@ -410,9 +425,10 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 }
 
 // claimed counts a lease under its cap.
-func (c *claiming) claimed(o *offer) error {
+func (c *claiming) claimed(o *offer, t *statev1.Check) error {
 	of := capOf{o.group.plane, o.Cap}
 	c.room[of.member()]--
+	c.busy[capAddress{of, addressHash(t)}]++
 	return count(c.tx, of.key())
 }
 

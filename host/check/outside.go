@@ -133,7 +133,7 @@ func checkedInside(c *statev1.Checker, probe string) bool {
 // hold counts a task into its holder's window and under its cap.
 func hold(tx store.Tx, p place, t *statev1.Check) error {
 	if t.Capped {
-		if err := tx.IndexPut(capOf{p.plane, t.Cap}.leased(), p.scope+"/"+p.id, uint64(t.LeaseMs)); err != nil {
+		if err := tx.IndexPut(capOf{p.plane, t.Cap}.leased(), leasedMember(p, t), uint64(t.LeaseMs)); err != nil {
 			return err
 		}
 	}
@@ -149,7 +149,7 @@ func letGo(tx store.Tx, p place, t *statev1.Check) error {
 		return nil
 	}
 	if t.Capped {
-		if err := tx.IndexDelete(capOf{p.plane, t.Cap}.leased(), p.scope+"/"+p.id); err != nil {
+		if err := tx.IndexDelete(capOf{p.plane, t.Cap}.leased(), leasedMember(p, t)); err != nil {
 			return err
 		}
 	}

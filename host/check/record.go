@@ -2,6 +2,8 @@ package check
 
 import (
 	"errors"
+	"hash/crc32"
+	"strconv"
 	"strings"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -45,7 +47,17 @@ type capOf struct{ plane, name string }
 
 func (c capOf) member() string { return c.plane + "/" + c.name }
 func (c capOf) key() string    { return "check-cap/" + c.member() }
-func (c capOf) leased() string { return "check-leased/" + c.member() } // index of scope/id, by end of lease
+func (c capOf) leased() string { return "check-leased/" + c.member() } // index of leasedMember, by end of lease
+
+// leasedMember includes the address, so that a claim can count the leases of each address
+// without reading their tasks. Members that older hosts wrote have none, and expire.
+func leasedMember(p place, t *statev1.Check) string {
+	return p.scope + "/" + p.id + " " + addressHash(t)
+}
+
+func addressHash(t *statev1.Check) string {
+	return strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(t.Address))), 16)
+}
 
 func checkerKey(id string) string { return "checker/" + id }
 

@@ -1,6 +1,7 @@
 package pool_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -80,6 +81,28 @@ func TestFirstChecksPrecedeNewerOverdueOnes(t *testing.T) {
 		c.clock.advance(70 * time.Second)
 		if got, want := c.checkNext(4), []string{"other", "other", "other", "dc"}; !slices.Equal(got, want) {
 			t.Errorf("checked %v, want %v", got, want)
+		}
+	})
+}
+
+func TestChecksAreLimitedPerAddress(t *testing.T) {
+	onEachStore(t, roomy, func(t *testing.T, c *clinic) {
+		c.checker("one", allLevels...)
+		c.checker("two", allLevels...)
+		var logins []pool.Listed
+		for i := range 40 {
+			logins = append(logins, pool.Listed{ID: fmt.Sprint("login", i), Port: 1})
+		}
+		c.sync(0, logins...)
+		c.list(2) // at other addresses, with three levels each
+		tasks := append(c.claim(0, "one", 10), c.claim(1, "two", 0)...)
+		if len(tasks) != 16+6 {
+			t.Fatalf("%d tasks are leased, want 22", len(tasks))
+		}
+		c.tell("one", good, tasks[:10]...)
+		c.tell("two", good, tasks[10:]...)
+		if next := c.claim(0, "one", 0); len(next) != 16 {
+			t.Errorf("%d tasks are leased next, want 16", len(next))
 		}
 	})
 }

@@ -650,7 +650,7 @@ func (x *CheckLane) GetPassedMs() int64 {
 
 // check-cap/<plane>/<cap>: written by each claim of it, so that two of them do not count
 // the same leases. Index check-leased/<plane>/<cap>, score end of lease in ms:
-// <plane>/<scope>/<id>. Soft.
+// "<scope>/<id> <CRC-32 of the address>". Soft.
 type CheckCap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Claims        uint64                 `protobuf:"varint,1,opt,name=claims,proto3" json:"claims,omitempty"`
