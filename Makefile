@@ -272,8 +272,10 @@ egress-clients: ## test the gateway with curl, git, Go, Node.js and Chromium
 	EGRESS_CLIENTS=all $(GO) test -count=1 -run 'TestClients$$' ./examples/egress
 
 .PHONY: egress-realtime
-egress-realtime: ## test a mostly bad proxy list with the default timeouts; requires an idle machine
+egress-realtime: ## test a mostly bad proxy list and two minutes of list turnover; requires an idle machine
 	$(GO) test -v -count=1 -timeout 30m -run '^TestMostlyBadList$$' ./cmd/internal/systest/gateway -realtime 1m
+	@.ci/install microsocks squid tinyproxy
+	$(GO) test -v -count=1 -run '^TestListTurnover$$' ./cmd/internal/systest/cli -turnover 2m
 
 .PHONY: node-client
 node-client: ## test the Node.js client example against the Go SDK

@@ -52,3 +52,4 @@ func (l *lease) ProxyID() string           { return l.Proxy.ID }
 func (l *lease) CredentialVersion() uint32 { return l.Proxy.CredentialVersion }
 func (l *lease) Via() upstream.Proxy       { return l.Proxy.Via }
 func (l *lease) Reusable() bool            { return l.Proxy.Labels["dodona.reuse"] != "false" }
+func (l *lease) Unlisted() bool            { return l.Proxy.Labels["dodona.unlisted"] == "true" }

@@ -203,7 +203,7 @@ func (c *census) supply(out ownership.Upstream, u *poolconfig.Upstream, proxies 
 		case proxy.Owner == "":
 		case c.draining[proxy.Id]:
 			out.Draining++
-		case u.Shared && (workers[proxy.Owner] == nil || !workers[proxy.Owner].Leaving): // not rebalanced
+		case (u.Shared || deferred(proxy)) && (workers[proxy.Owner] == nil || !workers[proxy.Owner].Leaving): // not rebalanced
 		default:
 			out.Owned[proxy.Owner] = append(out.Owned[proxy.Owner], proxy.Id)
 			if proxy.State == ownership.Unhealthy {

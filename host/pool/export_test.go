@@ -48,3 +48,6 @@ func (p *Pool) IssueView(ctx context.Context, worker, session, stream string, v 
 
 // Count reads what the gauges show.
 func (p *Pool) Count(ctx context.Context) error { return p.count(ctx) }
+
+// PruneDeferred is the step of Run that follows Allocate.
+func (p *Pool) PruneDeferred(ctx context.Context) error { return p.pruneDeferred(ctx) }

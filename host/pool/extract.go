@@ -310,7 +310,7 @@ func (x *extraction) give(tx store.Tx, u *poolconfig.Upstream, s *statev1.ProxyS
 	if s.State == ownership.New { // from searchUnadmitted
 		s.State = ownership.Available
 	}
-	if !ownership.Extract(s, x.id, until) {
+	if deferred(s) || !ownership.Extract(s, x.id, until) {
 		return nil
 	}
 	if err := saveProxy(tx, old, s); err != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/pool/internal/notes"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
@@ -39,13 +40,20 @@ type Listed struct {
 	FromSource bool               // false = imported, and so never pruned
 	Expires    time.Time          // caps its lifetime; zero = no cap
 	Labels     *map[string]string // a pointer keeps Listed comparable; may be nil
+
+	line int // in its source; 0 = unknown
+}
+
+func init() {
+	notes.SetLine = func(listed any, line int) { listed.(*Listed).line = line }
 }
 
 // annotate applies the list's metadata to a proxy whose lifetime was just set.
 func (l Listed) annotate(s *statev1.ProxyState, now time.Time, ttl, margin time.Duration) {
 	l.setProtocol(s)
+	s.UnlistedMs = 0
 	if l.FromSource {
-		s.ListedMs, s.Labels = now.UnixMilli(), nil
+		s.ListedMs, s.SourceLine, s.Labels = now.UnixMilli(), uint32(l.line), nil
 	} else {
 		s.ImportedUntilMs = max(s.ImportedUntilMs, now.Add(ttl).UnixMilli())
 	}

@@ -173,6 +173,7 @@ func (p *Pool) Run(ctx context.Context) error {
 		}
 		began := time.Now()
 		p.report("assign proxies", p.Allocate(ctx))
+		p.report("remove replaced proxies", p.pruneDeferred(ctx))
 		// Any proxy change triggers a pass over the inventory. Limit the passes to a
 		// twentieth of the time.
 		select {

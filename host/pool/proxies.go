@@ -32,6 +32,9 @@ func message(s *statev1.ProxyState, u *poolconfig.Upstream, credentialVersion ui
 	if u != nil {
 		m.Capacity, m.Labels = u.CapacityPerProxy, mergeLabels(u.Labels, s.Labels)
 	}
+	if deferred(s) {
+		m.Labels = mergeLabels(m.Labels, map[string]string{"dodona.unlisted": "true"})
+	}
 	return m
 }
 
@@ -227,7 +230,7 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*
 	if err := loadSoft(tx, healthKey(s.Id), h); err != nil {
 		return nil, err
 	}
-	out.AuthFailed = h.AuthFailed
+	out.AuthFailed, out.SourceLine = h.AuthFailed, s.SourceLine
 	if h.CheckedMs > 0 {
 		out.LastCheckedAt = timestamppb.New(time.UnixMilli(h.CheckedMs))
 	}

@@ -2,9 +2,7 @@ package pool
 
 import (
 	"context"
-	"slices"
 	"strings"
-	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -131,59 +129,4 @@ func expireProxies(tx store.Tx, proxies []*statev1.ProxyState, reason string) er
 		}
 	}
 	return nil
-}
-
-// Prune removes the proxies that came from an upstream's source and are not in listed,
-// unless some host has listed them within grace. Imported and extracted proxies are kept.
-func (p *Pool) Prune(ctx context.Context, upstream string, listed []Listed, grace time.Duration) error {
-	all, err := p.inventory.read(ctx)
-	if err != nil {
-		return err
-	}
-	keep := make(map[string]bool, len(listed))
-	for _, l := range listed {
-		keep[ProxyID(upstream, l)] = true
-	}
-	var missing []store.Entry
-	for _, s := range all[upstream] {
-		if !keep[s.Id] && fromSource(s) {
-			missing = append(missing, store.Entry{Member: s.Id})
-		}
-	}
-	for entries := range slices.Chunk(missing, batch) {
-		if err := p.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error { return prune(tx, entries, grace) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// fromSource reports whether a proxy is in the pool because its source listed it. Older
-// records have no listed_ms, but only a source can supply inline credentials.
-func fromSource(s *statev1.ProxyState) bool {
-	return s.State != ownership.Expired && s.State != ownership.Extracted &&
-		(s.ListedMs != 0 || strings.HasPrefix(s.SecretRef, inlinePrefix(s.Upstream)))
-}
-
-func prune(tx store.Tx, entries []store.Entry, grace time.Duration) error {
-	proxies, err := loadProxies(tx, entries)
-	if err != nil {
-		return err
-	}
-	now := tx.Now().UnixMilli()
-	var unlisted []*statev1.ProxyState
-	for _, s := range proxies {
-		switch {
-		case !fromSource(s) || s.ImportedUntilMs > now || grace > 0 && s.ListedMs > now-grace.Milliseconds():
-		case s.State == ownership.Disabled: // stays disabled if listed again; expires if enabled
-			old := clone(s)
-			s.UsableMs, s.ExpiresMs = min(s.UsableMs, now), min(s.ExpiresMs, now)
-			if err := saveProxy(tx, old, s); err != nil {
-				return err
-			}
-		default:
-			unlisted = append(unlisted, s)
-		}
-	}
-	return expireProxies(tx, unlisted, "no longer listed by its source")
 }

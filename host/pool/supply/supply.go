@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/dodona-project/dodona/host/pool"
+	"github.com/dodona-project/dodona/host/pool/internal/notes"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
@@ -68,6 +69,7 @@ type Supplier struct {
 	synced   map[string][]string      // by upstream: the proxy IDs that it was last pruned to
 	rejected map[string][]string      // by upstream: the rejected lines last logged
 	recheck  map[string]time.Duration // by upstream: how long after listed to choose logins again; 0 = never
+	reread   map[string]time.Time     // by upstream: its last early read
 }
 
 // held is a credential and which version of its reference it is.
@@ -90,7 +92,7 @@ func New(p Pool, o Options) *Supplier {
 	o.Every, o.Secrets = cmp.Or(o.Every, time.Second), cmp.Or(o.Secrets, 10*time.Second)
 	s := &Supplier{pool: p, o: o, log: o.Logger, held: map[string]held{}, wrong: map[string]string{}, full: map[string]string{}, listed: map[string]time.Time{}, failed: map[string]bool{}}
 	s.synced, s.rejected = map[string][]string{}, map[string][]string{}
-	s.recheck = map[string]time.Duration{}
+	s.recheck, s.reread = map[string]time.Duration{}, map[string]time.Time{}
 	o.Sources.Secrets = o.Resolver
 	o.Sources.Report = func(st source.Status) {
 		if st.Problem != "" {
@@ -110,6 +112,9 @@ func (s *Supplier) Credential(ref string, version uint32) (c secret.Credential, 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h, ok := s.held[ref]
+	if !ok {
+		s.readEarly(ref)
+	}
 	if !ok || h.version == 0 || h.version != version {
 		return secret.Credential{}, false
 	}
@@ -228,6 +233,7 @@ func (s *Supplier) forget(c *poolconfig.Config) {
 	for _, m := range []map[string][]string{s.synced, s.rejected} {
 		maps.DeleteFunc(m, func(name string, _ []string) bool { return !upstreams[name] })
 	}
+	maps.DeleteFunc(s.reread, func(name string, _ time.Time) bool { return !upstreams[name] })
 	maps.DeleteFunc(s.recheck, func(name string, _ time.Duration) bool { return !upstreams[name] })
 	maps.DeleteFunc(s.failed, func(name string, _ bool) bool { return !upstreams[name] })
 }
@@ -409,6 +415,7 @@ func (s *Supplier) entries(u *poolconfig.Upstream, all []proxylist.Entry, ids []
 			l.SecretRef = pool.InlineRef(u.Name, l.ID)
 			found[l.SecretRef] = held{credential: e.Credential, digest: s.o.Key.Digest(e.Credential), upstream: u.Name, seen: time.Now()}
 		}
+		notes.SetLine(&l, e.Line)
 		listed = append(listed, l)
 	}
 	if dropped > 0 {

@@ -3,6 +3,7 @@ package supply
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/pool"
@@ -42,4 +43,19 @@ func (s *Supplier) prune(ctx context.Context, u *poolconfig.Upstream, listed []p
 	defer s.mu.Unlock()
 	s.synced[u.Name] = ids
 	return nil
+}
+
+// readEarly reloads the list that should contain a missing credential, at most twice per interval.
+// Another host has probably read a newer list, and is about to remove the proxies whose
+// credentials this host has. The caller holds s.mu.
+func (s *Supplier) readEarly(ref string) {
+	rest, inline := strings.CutPrefix(ref, "list:") // see pool.InlineRef
+	name, _, _ := strings.Cut(rest, "/")
+	if !inline || s.config == nil || s.listed[name].IsZero() {
+		return
+	}
+	if u, ok := s.config.Upstream(name); ok && u.Source.Syncs() && time.Since(s.reread[name]) >= u.Source.Interval/2 {
+		s.reread[name] = time.Now()
+		s.keeper.Refresh(name)
+	}
 }

@@ -93,3 +93,18 @@ func TestSourceProblemsAreReported(t *testing.T) {
 		}
 	})
 }
+
+func TestMissingCredentialReloadsList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		early, late := c.host("h1"), c.host("h2")
+		c.publish(strings.Replace(fileDocument, "1s", "5m", 1))
+		late.write(t, "list", "http://old:a@192.0.2.1:8080\n")
+		c.run(late)
+		time.Sleep(time.Minute)
+		early.write(t, "list", "http://user:b@192.0.2.1:8080\n")
+		c.run(early)
+		c.reload(late, "b", "") // this lookup misses
+		c.reload(late, "b", "b")
+	})
+}

@@ -4287,7 +4287,8 @@ type ProxyStatus struct {
 	EgressIp      string                 `protobuf:"bytes,6,opt,name=egress_ip,json=egressIp,proto3" json:"egress_ip,omitempty"`
 	LastCheckedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_checked_at,json=lastCheckedAt,proto3" json:"last_checked_at,omitempty"`
 	LastError     string                 `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	AuthFailed    bool                   `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"` // the latest check found that the proxy requires credentials or rejects them
+	AuthFailed    bool                   `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`  // the latest check found that the proxy requires credentials or rejects them
+	SourceLine    uint32                 `protobuf:"varint,10,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"` // its line or JSON item in the source's list when last listed, from 1; 0 = imported or unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4383,6 +4384,13 @@ func (x *ProxyStatus) GetAuthFailed() bool {
 		return x.AuthFailed
 	}
 	return false
+}
+
+func (x *ProxyStatus) GetSourceLine() uint32 {
+	if x != nil {
+		return x.SourceLine
+	}
+	return 0
 }
 
 type UpdateProxyRequest struct {
@@ -5624,7 +5632,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x13ListProxiesResponse\x126\n" +
 	"\aproxies\x18\x01 \x03(\v2\x1c.controlplane.v1.ProxyStatusR\aproxies\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\rR\x05total\"\x9b\x04\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\xbc\x04\n" +
 	"\vProxyStatus\x12,\n" +
 	"\x05proxy\x18\x01 \x01(\v2\x16.controlplane.v1.ProxyR\x05proxy\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12&\n" +
@@ -5636,7 +5644,10 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\n" +
 	"last_error\x18\b \x01(\tR\tlastError\x12\x1f\n" +
 	"\vauth_failed\x18\t \x01(\bR\n" +
-	"authFailed\"\xa6\x01\n" +
+	"authFailed\x12\x1f\n" +
+	"\vsource_line\x18\n" +
+	" \x01(\rR\n" +
+	"sourceLine\"\xa6\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_NEW\x10\x01\x12\x13\n" +

@@ -253,6 +253,8 @@ type ProxyState struct {
 	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                      // when its source last listed it; 0 = unknown or never
 	ImportedUntilMs int64                `protobuf:"varint,25,opt,name=imported_until_ms,json=importedUntilMs,proto3" json:"imported_until_ms,omitempty"`                               // source reconciliation keeps it until then
 	Labels          map[string]string    `protobuf:"bytes,26,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // from its list; they override the upstream's
+	UnlistedMs      int64                `protobuf:"varint,32,opt,name=unlisted_ms,json=unlistedMs,proto3" json:"unlisted_ms,omitempty"`                                                // when its removal was deferred; void if 0 or before listed_ms
+	SourceLine      uint32               `protobuf:"varint,33,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"`                                                // see controlplane.v1.ProxyStatus
 	// Hosts up to 0.2.0 send protocol to every worker, so it is never SOCKS4 or SOCKS4A.
 	ActualProtocol v1.Proxy_Protocol `protobuf:"varint,30,opt,name=actual_protocol,json=actualProtocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"actual_protocol,omitempty"` // overrides protocol if set
 	ProtocolHint   bool              `protobuf:"varint,31,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"`                                           // the list had no scheme, and no check has succeeded yet
@@ -470,6 +472,20 @@ func (x *ProxyState) GetLabels() map[string]string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *ProxyState) GetUnlistedMs() int64 {
+	if x != nil {
+		return x.UnlistedMs
+	}
+	return 0
+}
+
+func (x *ProxyState) GetSourceLine() uint32 {
+	if x != nil {
+		return x.SourceLine
+	}
+	return 0
 }
 
 func (x *ProxyState) GetActualProtocol() v1.Proxy_Protocol {
@@ -1597,7 +1613,7 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\bstrategy\x18\x03 \x01(\tR\bstrategy\x12@\n" +
 	"\x0fstrategy_config\x18\x04 \x01(\v2\x17.google.protobuf.StructR\x0estrategyConfig\"4\n" +
 	"\tPoolEpoch\x12'\n" +
-	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\xd6\b\n" +
+	"\x0fownership_epoch\x18\x01 \x01(\x04R\x0eownershipEpoch\"\x98\t\n" +
 	"\n" +
 	"ProxyState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
@@ -1631,7 +1647,11 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"\rextraction_id\x18\x17 \x01(\tR\fextractionId\x12\x1b\n" +
 	"\tlisted_ms\x18\x18 \x01(\x03R\blistedMs\x12*\n" +
 	"\x11imported_until_ms\x18\x19 \x01(\x03R\x0fimportedUntilMs\x128\n" +
-	"\x06labels\x18\x1a \x03(\v2 .state.v1.ProxyState.LabelsEntryR\x06labels\x12H\n" +
+	"\x06labels\x18\x1a \x03(\v2 .state.v1.ProxyState.LabelsEntryR\x06labels\x12\x1f\n" +
+	"\vunlisted_ms\x18  \x01(\x03R\n" +
+	"unlistedMs\x12\x1f\n" +
+	"\vsource_line\x18! \x01(\rR\n" +
+	"sourceLine\x12H\n" +
 	"\x0factual_protocol\x18\x1e \x01(\x0e2\x1f.controlplane.v1.Proxy.ProtocolR\x0eactualProtocol\x12#\n" +
 	"\rprotocol_hint\x18\x1f \x01(\bR\fprotocolHint\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +

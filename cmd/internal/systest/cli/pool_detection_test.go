@@ -40,20 +40,26 @@ socks pass { from: 127.0.0.0/8 to: 127.0.0.0/8 proxyprotocol: socks_v4 }
 `},
 }
 
+// startRealProxy runs one of realProxies and returns its address.
+func (s *sandbox) startRealProxy(command, config string) string {
+	port := s.port()
+	address := "127.0.0.1:" + port
+	s.Write(port+".conf", strings.ReplaceAll(config, "PORT", port))
+	p := s.start("proxy"+port, "%s", strings.ReplaceAll(command, "PORT", port))
+	s.Cleanup(func() { p.Stop(systest.Patience) }) // Squid removes its shared memory
+	systest.Until(s, command, func() bool {
+		conn, err := net.Dial("tcp", address)
+		return err == nil && conn.Close() == nil
+	})
+	return address
+}
+
 func TestPoolServeDetectsRealProxies(t *testing.T) {
 	s := newSandbox(t, "squid", "tinyproxy", "microsocks", "danted", "curl")
 	var list string
 	var want []string
 	for _, proxy := range realProxies {
-		port := s.port()
-		address := "127.0.0.1:" + port
-		s.Write(port+".conf", strings.ReplaceAll(proxy.config, "PORT", port))
-		p := s.start("proxy"+port, "%s", strings.ReplaceAll(proxy.command, "PORT", port))
-		t.Cleanup(func() { p.Stop(systest.Patience) }) // Squid removes its shared memory
-		systest.Until(s, proxy.command, func() bool {
-			conn, err := net.Dial("tcp", address)
-			return err == nil && conn.Close() == nil
-		})
+		address := s.startRealProxy(proxy.command, proxy.config)
 		list, want = list+address+" => success\n", append(want, proxy.scheme+"://"+address)
 	}
 	var posts sync.Map

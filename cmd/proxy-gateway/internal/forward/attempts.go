@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/delay"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker"
@@ -35,6 +36,7 @@ type attempts struct {
 	last     *refusal             // the response if no further attempt succeeds
 
 	abandoned bool // the client gave up, and the current attempt has been reported
+	unlisted  bool // the proxy that failed last is about to be replaced
 }
 
 // shortage is why a pick returned no proxy.
@@ -87,6 +89,33 @@ func (c *client) retry() Lease {
 	return lease
 }
 
+// awaitReplacement allows one more attempt after an unlisted proxy has failed, if the routing waits
+// for proxies. Vendors may shut down a list when they replace it. The request polls, because in the
+// queue it would block requests that can still use the old proxies.
+func (c *client) awaitReplacement() Lease {
+	if !c.unlisted || c.s.Limits.Retries == 0 || c.routing.OnUnavailable != controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT ||
+		c.routing.Stickiness.GetMode() == controlplanev1.Stickiness_MODE_STRICT {
+		return nil
+	}
+	c.unlisted = false
+	for began := time.Now(); time.Since(began) < c.routing.WaitTimeout && delay.Sleep(c.ctx, 50*time.Millisecond) == nil; {
+		routing, ready := c.s.Routes.Route(&c.query)
+		if !ready || routing == nil || routing.Name != c.routing.Name {
+			break
+		}
+		lease, _ := c.rotate(routing)
+		if lease != nil && !lease.Unlisted() {
+			c.routing = routing
+			return lease
+		} else if lease != nil {
+			c.tried = append(c.tried, lease.ProxyID())
+			lease.Release()
+			c.s.wake()
+		}
+	}
+	return nil
+}
+
 // reserveRetry reports whether another proxy can take over from w, and reserves it for retry.
 func (c *client) reserveRetry(w *way) bool {
 	c.tried = append(c.tried, w.at.proxyID)
@@ -101,7 +130,12 @@ func (c *client) reserveRetry(w *way) bool {
 // connect opens a connection through the lease's proxy or, failing that, through others.
 // If it returns nil, c.last is the response.
 func (c *client) connect(lease Lease) *way {
-	for ; lease != nil; lease = c.retry() {
+	for ; ; lease = c.retry() {
+		if lease == nil {
+			if lease = c.awaitReplacement(); lease == nil {
+				break
+			}
+		}
 		w := &c.firstWay
 		if c.count > 0 {
 			w = new(way)
@@ -206,7 +240,7 @@ func (c *client) outcome(w *way, stage controlplanev1.Outcome_Stage, class contr
 func (c *client) fail(w *way, cause outlier.Cause, stage controlplanev1.Outcome_Stage, class controlplanev1.ErrorClass, status int) {
 	o := c.outcome(w, stage, class, status)
 	w.lease.Observe(o.Latency, false)
-	c.tried = append(c.tried, o.ProxyID)
+	c.tried, c.unlisted = append(c.tried, o.ProxyID), w.lease.Unlisted()
 	c.failures = append(c.failures, outlier.Failure{Outcome: o, Cause: cause, Target: c.evidenceTarget(w), Version: w.at.version})
 }
 

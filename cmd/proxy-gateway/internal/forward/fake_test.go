@@ -48,6 +48,7 @@ var protocols = []controlplanev1.Proxy_Protocol{httpProxy, httpsProxy, socksProx
 
 // proxy is a proxy in a fake view, with so much room.
 type proxy struct {
+	unlisted bool
 	id       string
 	version  uint32
 	at       upstream.Proxy
@@ -111,6 +112,7 @@ func (l *lease) ProxyID() string           { return l.id }
 func (l *lease) CredentialVersion() uint32 { return l.version }
 func (l *lease) Via() upstream.Proxy       { return l.at }
 func (l *lease) Reusable() bool            { return !l.noReuse }
+func (l *lease) Unlisted() bool            { return l.unlisted }
 func (l *lease) Observe(time.Duration, bool) {
 	if l.state.Load() == 2 {
 		panic("observed after its release")

@@ -61,6 +61,7 @@ type Lease interface {
 	CredentialVersion() uint32
 	Via() upstream.Proxy
 	Reusable() bool                           // its connections may be pooled
+	Unlisted() bool                           // its source has dropped it, and a replacement is being checked
 	Activate()                                // what was reserved is in use
 	Observe(took time.Duration, success bool) // how long the proxy took to answer
 	Release()                                 // once

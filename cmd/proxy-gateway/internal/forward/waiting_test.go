@@ -327,3 +327,23 @@ func TestWaitingForOnesOwn(t *testing.T) {
 		t.Errorf("its own proxy got %s", got)
 	}
 }
+
+func TestRequestOutlivesUnlistedProxies(t *testing.T) {
+	for _, request := range []string{getShop, connectShop} {
+		p := startMocks(t, 1, nil)
+		old := through(t)
+		old.OnUnavailable, old.WaitTimeout = controlplanev1.OnUnavailable_ON_UNAVAILABLE_WAIT, patience
+		for range 4 {
+			dead := through(t, proxytest.Start(t, proxytest.Options{Protocol: httpProxy, Talk: func(net.Conn) {}})).proxies[0]
+			dead.unlisted, old.proxies = true, append(old.proxies, dead)
+		}
+		p.view.set(old)
+		status := make(chan int, 1)
+		go func() { status <- p.do(request).status }()
+		systest.Until(t, "the retries to run out", func() bool { return old.proxies[3].picked.Load() > 0 || len(status) > 0 })
+		p.view.set(&rule{Routing: old.Routing, proxies: append(old.proxies[:4:4], p.rule.proxies...)})
+		if got := <-status; got != http.StatusOK {
+			t.Errorf("%q: status %d", request, got)
+		}
+	}
+}
