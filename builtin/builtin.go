@@ -27,6 +27,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/strategy/random"
 	"github.com/dodona-project/dodona/builtin/strategy/roundrobin"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/proxycheck"
 	"github.com/dodona-project/dodona/plugins"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -85,7 +86,7 @@ func All() []*plugin.Plugin {
 			plugin.Summary("gRPC health check (grpc.health.v1)")),
 		plugin.ProbeOf(tls.Name, version, tls.Probe{}, plugin.MaxConcurrency(probeCalls),
 			plugin.Summary("TLS handshake and certificate expiry check")),
-		plugin.ProbeOf(proxy.Name, version, proxy.Probe{}, plugin.MaxConcurrency(probeCalls),
+		plugin.ProbeOf(proxy.Name, version, proxyProbe{}, plugin.MaxConcurrency(probeCalls),
 			plugin.Summary("upstream proxy handshake, exit address and target check")),
 	}
 }
@@ -102,4 +103,19 @@ func (prometheusAnalysis) Configure(_ context.Context, c prometheus.Config) erro
 
 func (prometheusAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	return prometheus.Evaluate(ctx, req)
+}
+
+// proxyProbe adds the settings that are not part of package proxy's API.
+type proxyProbe struct{}
+
+type proxyConfig struct {
+	proxy.Config
+	UserAgent string `json:"user_agent,omitempty" jsonschema:"maxLength=512,pattern=^[ -~]*$,description=User-Agent of URL checks; defaults to dodona-probe"`
+}
+
+func (proxyProbe) Configure(_ context.Context, c proxyConfig) error { return c.Check() }
+
+func (proxyProbe) Check(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error) {
+	c, _ := plugin.Config[proxyConfig](ctx)
+	return proxy.Probe{}.CheckWith(proxycheck.WithUserAgent(ctx, c.UserAgent), c.Config, req), nil
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/builtin/internal/reach"
+	"github.com/dodona-project/dodona/internal/proxycheck"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/worker/target"
@@ -101,7 +102,7 @@ func (k *check) get(ctx context.Context, req *pluginv1.CheckRequest) (a answer, 
 		}
 		conn = secured
 	}
-	resp, err := ask(conn, u, absolute, k.via)
+	resp, err := ask(conn, u, absolute, k.via, proxycheck.UserAgent(ctx))
 	if err != nil {
 		return a, failed(ctx, err)
 	}
@@ -175,8 +176,8 @@ func follow(ctx context.Context, conn net.Conn) func() {
 }
 
 // ask sends a request and reads the head of its answer.
-func ask(conn net.Conn, u *url.URL, absolute bool, via upstream.Proxy) (*http.Response, error) {
-	req := &http.Request{Method: http.MethodGet, URL: u, Host: u.Host, Close: true, Header: http.Header{"User-Agent": {"dodona-probe"}, "Accept": {"*/*"}}}
+func ask(conn net.Conn, u *url.URL, absolute bool, via upstream.Proxy, agent string) (*http.Response, error) {
+	req := &http.Request{Method: http.MethodGet, URL: u, Host: u.Host, Close: true, Header: http.Header{"User-Agent": {agent}, "Accept": {"*/*"}}}
 	write := req.Write
 	if absolute {
 		write = req.WriteProxy

@@ -19,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
+	"github.com/dodona-project/dodona/internal/proxycheck"
 )
 
 // Bounds of a read.
@@ -83,7 +84,7 @@ func (r *reader) once(ctx context.Context, now time.Time) (list *List, etag stri
 		list, err = r.take(entries, rejected, now)
 		return list, "", err
 	}
-	parsed, err := r.parser(now)
+	parsed, err := r.parser(ctx, now)
 	if err != nil {
 		return nil, "", err
 	}
@@ -109,7 +110,7 @@ func (r *reader) once(ctx context.Context, now time.Time) (list *List, etag stri
 	return list, etag, err
 }
 
-func (r *reader) parser(now time.Time) (*proxylist.Reader, error) {
+func (r *reader) parser(ctx context.Context, now time.Time) (*proxylist.Reader, error) {
 	o, s := r.list, r.source
 	zone, err := s.Zone()
 	if err != nil {
@@ -117,6 +118,9 @@ func (r *reader) parser(now time.Time) (*proxylist.Reader, error) {
 	}
 	o.JSON, o.Template, o.Items, o.Fields = s.Format == poolconfig.JSON, s.Template, s.Items, s.Fields
 	o.Zone, o.Now, o.MaxEntries = zone, now, limits.ProxiesPerUpstream
+	if proxycheck.WholeList(ctx) {
+		o.MaxEntries = 0
+	}
 	return proxylist.NewReader(o)
 }
 

@@ -89,6 +89,7 @@ func listFlags(cmd *cobra.Command, o *poolserve.Options) {
 	fl.StringVar(&o.CheckTarget, "check-target", "", "HOST:PORT for handshake checks, if your proxies deny unknown targets")
 	fl.StringVar(&o.CheckURL, "check-url", "", "URL that a proxy must fetch successfully before it is used")
 	fl.StringVar(&o.CheckBody, "check-body", "", "text that the response from --check-url must contain")
-	fl.IntVar(&o.Concurrency, "concurrency", 512, "concurrent checks, 1 to 512")
+	fl.StringVar(&o.CheckUserAgent, "check-user-agent", "", "User-Agent for --check-url (default dodona-probe)")
+	fl.IntVar(&o.Concurrency, "concurrency", 512, "concurrent checks, 1 to 512; at most 16 per proxy address")
 	fl.StringVar(&o.ProxyCA, "proxy-ca", "", "PEM file with the CA of HTTPS proxies (default: the system's)")
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/host/pool/source"
+	"github.com/dodona-project/dodona/internal/proxycheck"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -51,7 +52,7 @@ func (p piped) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(p))}, nil
 }
 
-// ReadList reads the list once, as a host does.
+// ReadList reads the list once, as a host does, but without an upstream's size limit.
 func (s *Setup) ReadList(ctx context.Context, progress func(string)) ([]proxylist.Entry, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -65,7 +66,7 @@ func (s *Setup) ReadList(ctx context.Context, progress func(string)) ([]proxylis
 	}
 	keeper := source.NewKeeper(o)
 	keeper.Keep(s.config)
-	keeper.Run(ctx)
+	keeper.Run(proxycheck.WithWholeList(ctx))
 	list := keeper.List(upstreamName)
 	if list == nil {
 		return nil, context.Cause(ctx)
@@ -101,9 +102,10 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 	results, tick := make(chan checked, len(entries)), time.NewTicker(time.Second)
 	defer tick.Stop()
 	failures, working := map[string][]checked{}, 0
+	ready, waiting := limitPerAddress(entries)
 	for started, done := 0, 0; done < len(entries); {
-		for ; started < len(entries) && started-done < int(s.config.Upstreams[0].Check.MaxInFlight); started++ {
-			go func(e proxylist.Entry) { results <- run(ctx, e) }(entries[started])
+		for ; started < len(ready) && started-done < int(s.config.Upstreams[0].Check.MaxInFlight); started++ {
+			go func(e proxylist.Entry) { results <- run(ctx, e) }(ready[started])
 		}
 		select {
 		case <-ctx.Done():
@@ -111,8 +113,12 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 		case <-tick.C:
 			progress(fmt.Sprintf("checked %d of %d, %d working", done, len(entries), working))
 		case c := <-results:
+			if queue := waiting[c.Address()]; len(queue) > 0 {
+				ready, waiting[c.Address()] = append(ready, queue[0]), queue[1:]
+			}
 			if done++; c.reply.Result != controlplanev1.HealthObservation_RESULT_SUCCESS {
-				failures[c.cause()] = append(failures[c.cause()], c)
+				kind := c.cause() + c.hint()
+				failures[kind] = append(failures[kind], c)
 				continue
 			}
 			working++
@@ -121,12 +127,27 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 			}
 		}
 	}
-	for _, cause := range slices.Sorted(maps.Keys(failures)) {
-		first := failures[cause][0]
-		progress(fmt.Sprintf("%d failed (%s), such as %s: %s%s", len(failures[cause]), cause, first.Address(), first.reply.Detail, checkHint("("+cause+")")))
+	for _, kind := range slices.Sorted(maps.Keys(failures)) {
+		first := failures[kind][0]
+		progress(fmt.Sprintf("%d failed (%s), such as %s: %s (line %d)%s", len(failures[kind]), first.cause(), first.Address(), first.reply.Detail, first.Line, first.hint()))
 	}
 	progress(fmt.Sprintf("%d of %d proxies passed", working, len(entries)))
 	return nil
+}
+
+// limitPerAddress separates the entries that may be checked concurrently from those that must wait
+// for another check of their address.
+func limitPerAddress(entries []proxylist.Entry) (ready []proxylist.Entry, waiting map[string][]proxylist.Entry) {
+	waiting, counts := map[string][]proxylist.Entry{}, map[string]int{}
+	for _, e := range entries {
+		address := e.Address()
+		if counts[address]++; counts[address] <= proxycheck.PerAddress {
+			ready = append(ready, e)
+		} else {
+			waiting[address] = append(waiting[address], e)
+		}
+	}
+	return ready, waiting
 }
 
 // checker returns a function that runs the host's probe with the pool's settings.
@@ -141,8 +162,9 @@ func (s *Setup) checker() (func(context.Context, proxylist.Entry) checked, error
 	for _, t := range s.config.Routings[0].Targets {
 		level, checkURL, config.ExpectBody = controlplanev1.CheckLevel_CHECK_LEVEL_TARGET, t.URL, t.ExpectBody
 	}
+	agent, _ := u.Check.ProbeConfig["user_agent"].(string)
 	return func(ctx context.Context, e proxylist.Entry) checked {
-		ctx, cancel := context.WithTimeout(ctx, s.checkTimeout)
+		ctx, cancel := context.WithTimeout(proxycheck.WithUserAgent(ctx, agent), s.checkTimeout)
 		defer cancel()
 		login, began := cmp.Or(e.Credential, s.proxyLogin), time.Now()
 		reply := proxy.Probe{}.CheckWith(ctx, config, &pluginv1.CheckRequest{
@@ -161,6 +183,8 @@ func (s *Setup) checker() (func(context.Context, proxylist.Entry) checked, error
 func (c checked) cause() string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(c.reply.ErrorClass.String(), "ERROR_CLASS_"), "_", " "))
 }
+
+func (c checked) hint() string { return checkHint("("+c.cause()+") "+c.reply.Detail, c.Protocol) }
 
 func (c checked) working() Working {
 	protocol := strings.ToLower(strings.TrimPrefix(cmp.Or(c.reply.Protocol, c.Protocol).String(), "PROTOCOL_"))

@@ -13,11 +13,12 @@ import (
 
 // progress prints the state of the list and its proxies whenever it changes.
 type progress struct {
+	setup   *Setup
 	pool    controlplanev1.PoolAdminClient
 	console *console
 
-	source, counts   []string // as last printed
-	ready, explained bool
+	source, rate, counts []string // as last printed
+	ready, explained     bool
 }
 
 // update fails if the first read of the list does.
@@ -34,6 +35,7 @@ func (p *progress) update(ctx context.Context) error {
 	if len(u.ByState) == 0 {
 		return nil
 	}
+	p.show(&p.rate, p.setup.checkRate(u.Source.GetAccepted()))
 	available, excluded := u.ByState["AVAILABLE"]-u.Excluded[routingName], ""
 	if n := u.Excluded[routingName]; n > 0 {
 		excluded = fmt.Sprintf(", %d excluded by --check-url", n)
@@ -50,12 +52,22 @@ func (p *progress) update(ctx context.Context) error {
 	return nil
 }
 
+// checkRate describes the traffic that the checks of healthy proxies cause, which vendors may bill.
+func (s *Setup) checkRate(proxies uint32) string {
+	levels := len(s.config.Routings[0].Targets)
+	if s.config.Upstreams[0].Check.Basic {
+		levels++
+	}
+	rate := float64(levels) * float64(proxies) / s.checkInterval.Seconds()
+	return fmt.Sprintf("checks: about %.2f a second (%.0f a day); to send fewer, raise --check-interval", rate, rate*24*60*60)
+}
+
 // explain shows a failed check. When every check fails, no proxy changes state at first.
 func (p *progress) explain(ctx context.Context) {
 	page, _ := p.pool.ListProxies(ctx, &controlplanev1.ListProxiesRequest{})
 	for _, s := range page.GetProxies() {
 		if s.LastError != "" {
-			p.console.print(fmt.Sprintf("no proxy has passed a check yet; %s port %d: %s%s", s.Proxy.GetHost(), s.Proxy.GetPort(), s.LastError, checkHint(s.LastError)))
+			p.console.print(fmt.Sprintf("no proxy has passed a check yet; %s port %d: %s%s", s.Proxy.GetHost(), s.Proxy.GetPort(), s.LastError, checkHint(s.LastError, s.Proxy.GetProtocol())))
 			p.explained = true
 			return
 		}
@@ -63,9 +75,18 @@ func (p *progress) explain(ctx context.Context) {
 }
 
 // checkHint names the flags that can help with a failed check, by its error class.
-func checkHint(failure string) string {
+func checkHint(failure string, protocol controlplanev1.Proxy_Protocol) string {
 	_, class, _ := strings.Cut(failure, "(")
 	class, _, _ = strings.Cut(class, ")")
+	switch {
+	case strings.HasSuffix(class, "status") && strings.Contains(failure, " 429"):
+		return "; the vendor or the site limits requests, so lower --concurrency"
+	case strings.Contains(failure, "target returned 403"):
+		return "; check --check-url; if the site denies unknown clients, use --check-user-agent"
+	case protocol == controlplanev1.Proxy_PROTOCOL_HTTPS && !strings.HasPrefix(class, "proxy ") &&
+		strings.Contains(failure, "proxy handshake") && !strings.Contains(failure, "certificate"):
+		return "; https:// means TLS to the proxy itself; if it is a plain proxy that supports HTTPS sites, list it as http://"
+	}
 	return map[string]string{
 		"timeout":       "; for slow proxies, raise --proxy-timeout",
 		"proxy auth":    "; check the credentials in the list, or use --proxy-auth",
@@ -92,7 +113,10 @@ func withFlagHint(message string) string {
 	case strings.Contains(message, "allowAddresses") && strings.Contains(message, "loopback"):
 		return message + "; with this command, use --allow-private"
 	case strings.Contains(message, "source.template"):
-		return strings.ReplaceAll(message, "source.template", "--template")
+		return strings.NewReplacer("source.template (--template)", "--template", "source.template", "--template").Replace(message)
+	case strings.Contains(message, "proxies per upstream;"):
+		limit, _, _ := strings.Cut(message, " per upstream;")
+		return limit + `; select the working ones with "dona pool check"`
 	case strings.Contains(message, "source.headers"):
 		return strings.ReplaceAll(message, "source.headers", "--header")
 	case strings.Contains(message, "source."):

@@ -108,7 +108,7 @@ func (r *runner) serve(ctx context.Context) error {
 	if err := r.start("proxy-gateway", args, nil, r.console.gatewayLine); err != nil {
 		return err
 	}
-	p := progress{pool: pool, console: r.console}
+	p := progress{setup: r.Setup, pool: pool, console: r.console}
 	return r.poll(ctx, func() (bool, error) { return false, p.update(ctx) })
 }
 

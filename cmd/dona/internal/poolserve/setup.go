@@ -46,6 +46,7 @@ type Options struct {
 	NoReuse                           bool
 
 	CheckTarget, CheckURL, CheckBody string
+	CheckUserAgent                   string
 	CheckInterval                    time.Duration
 	Concurrency                      int
 }
@@ -64,6 +65,7 @@ type Setup struct {
 	hostArgs, gatewayArgs []string
 	secrets               []hostSecret
 	clientPassword        string
+	checkInterval         time.Duration
 
 	// For a check without a host.
 	config       *poolconfig.Config
@@ -86,7 +88,7 @@ const (
 
 // New validates the options. Its errors name the flag and never contain a secret.
 func New(o Options) (*Setup, error) {
-	s := &Setup{piped: o.Piped}
+	s := &Setup{piped: o.Piped, checkInterval: cmp.Or(o.CheckInterval, 30*time.Second)}
 	if err := s.configureGateway(o); err != nil {
 		return nil, err
 	}
@@ -105,7 +107,9 @@ func (s *Setup) configurePool(o Options) error {
 	if err != nil {
 		return err
 	}
-	upstream := mapping{"name": upstreamName, "protocol": o.Protocol, "source": source, "capacityPerProxy": o.Capacity, "check": mapping{"probeConfig": probe, "maxInFlight": o.Concurrency}}
+	// A URL check includes a handshake, so a separate one runs only on request.
+	check := mapping{"basic": o.CheckURL == "" || o.CheckTarget != "", "probeConfig": probe, "maxInFlight": o.Concurrency}
+	upstream := mapping{"name": upstreamName, "protocol": o.Protocol, "source": source, "capacityPerProxy": o.Capacity, "check": check}
 	routing := withoutZeros(mapping{
 		"name": routingName, "upstreams": []mapping{{"name": upstreamName}}, "onUnavailable": "wait", "strategy": o.Strategy,
 		"targetPolicy": mapping{"allowPrivate": o.AllowPrivate, "allowPorts": items(o.Ports)},
@@ -131,7 +135,7 @@ func (s *Setup) configurePool(o Options) error {
 		upstream["secretRef"] = s.addSecret(s.proxyLogin.Username()+":"+s.proxyLogin.Password(), "USER:PASSWORD for the proxies")
 	}
 	if o.CheckURL != "" {
-		routing["check"] = mapping{"targets": []mapping{withoutZeros(mapping{"url": o.CheckURL, "expectBody": o.CheckBody, "interval": cmp.Or(o.CheckInterval, 30*time.Second)})}}
+		routing["check"] = mapping{"targets": []mapping{withoutZeros(mapping{"url": o.CheckURL, "expectBody": o.CheckBody, "interval": s.checkInterval})}}
 	} else if o.CheckBody != "" {
 		return errors.New("--check-body requires --check-url")
 	}
@@ -162,7 +166,10 @@ func (s *Setup) probe(o Options) (mapping, error) {
 	if o.Concurrency < 1 || o.Concurrency > maxConcurrency {
 		return nil, fmt.Errorf("--concurrency must be between 1 and %d, got %d", maxConcurrency, o.Concurrency)
 	}
-	probe := mapping{}
+	if len(o.CheckUserAgent) > 512 || strings.ContainsFunc(o.CheckUserAgent, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return nil, errors.New("--check-user-agent must be at most 512 printable ASCII characters")
+	}
+	probe := withoutZeros(mapping{"user_agent": o.CheckUserAgent})
 	if o.CheckTarget != "" {
 		if _, _, err := net.SplitHostPort(o.CheckTarget); err != nil || strings.Contains(o.CheckTarget, "/") {
 			return nil, errors.New("--check-target must be HOST:PORT; use --check-url for a URL")

@@ -26,9 +26,12 @@ func (s Style) Proxies(proxies []*controlplanev1.ProxyStatus) []string {
 	}
 	t.add("PROXY", "UPSTREAM", "ADDRESS", "STATE", "OWNER", "ACTIVE", "RESERVED", "EXPIRES", "EGRESS", "ERROR")
 	for _, p := range proxies {
-		x := p.GetProxy()
+		x, problem := p.GetProxy(), Clean(p.GetLastError())
+		if problem != "" && p.GetSourceLine() > 0 && p.GetState() != controlplanev1.ProxyStatus_STATE_EXPIRED {
+			problem += fmt.Sprintf(" (line %d)", p.GetSourceLine())
+		}
 		t.add(Clean(x.GetProxyId()), Clean(x.GetUpstream()), Clean(proxyURL(x, nil)), ProxyState(p.GetState()), dash(p.GetOwnerWorkerId()),
-			strconv.FormatUint(uint64(p.GetActive()), 10), strconv.FormatUint(uint64(p.GetReserved()), 10), stamp(x.GetExpiresAt()), dash(p.GetEgressIp()), Clean(p.GetLastError()))
+			strconv.FormatUint(uint64(p.GetActive()), 10), strconv.FormatUint(uint64(p.GetReserved()), 10), stamp(x.GetExpiresAt()), dash(p.GetEgressIp()), problem)
 	}
 	return t.lines(s)
 }
