@@ -3,8 +3,10 @@ package proxy
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"net"
 	"net/http"
+	"runtime"
 	"strconv"
 	"time"
 
@@ -55,8 +57,22 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 			}
 		}
 	}
+	if r.ProtoMajor == 2 && r.ContentLength == 0 && !w.grpc {
+		reserveStack()
+		ctx := &connContext{Context: r.Context(), cancel: func() {}} // lets the ingress reuse its state
+		defer context.AfterFunc(r.Context(), ctx.abort)()
+		r = r.WithContext(ctx)
+	}
 	s.ingress.Forward(w, r, &w.result)
 	w.complete = true
+}
+
+// reserveStack grows the new goroutine of an HTTP/2 stream once, while it has few frames to copy.
+//
+//go:noinline
+func reserveStack() {
+	var space [5 << 10]byte
+	runtime.KeepAlive(&space)
 }
 
 // response is the ResponseWriter of one request. It records what was sent.
@@ -73,6 +89,7 @@ type response struct {
 	result   dona.IngressResult
 	status   int
 	bytes    int64
+	limited  bool // the HTTP/2 stream has a write deadline
 	complete bool // the handler was not aborted
 }
 
@@ -111,9 +128,15 @@ func (w *response) uploading() bool { return w.upload != nil && !w.upload.comple
 func (w *response) Write(p []byte) (int, error) {
 	w.limitWrite(true)
 	n, err := w.ResponseWriter.Write(p)
-	w.limitWrite(false)
-	w.bytes += int64(n)
+	if w.bytes += int64(n); w.limited && !w.sentAll() { // otherwise finish would set it again
+		w.limitWrite(false)
+	}
 	return n, err
+}
+
+// sentAll reports whether the body has reached its declared length.
+func (w *response) sentAll() bool {
+	return w.Header().Get("Content-Length") == strconv.FormatInt(w.bytes, 10)
 }
 
 func (w *response) FlushError() error {
@@ -125,11 +148,11 @@ func (w *response) FlushError() error {
 // limitWrite sets or clears the write deadline of an HTTP/2 stream, which flow
 // control can block even though its connection is writable.
 func (w *response) limitWrite(on bool) {
-	if w.request.ProtoMajor != 2 {
+	if w.request.ProtoMajor != 2 || on == w.limited {
 		return
 	}
 	var deadline time.Time
-	if on {
+	if w.limited = on; on {
 		deadline = time.Now().Add(w.server.config.ClientTimeout)
 	}
 	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline)
@@ -186,7 +209,7 @@ func (w *response) finish() {
 	w.limitWrite(true) // for the data that is still buffered
 	if w.upload != nil {
 		w.upload.detach()
-		sent := w.Header().Get("Content-Length") == strconv.FormatInt(w.bytes, 10)
+		sent := w.sentAll()
 		if (w.request.ProtoMajor == 1 || sent) && w.uploading() && w.status != http.StatusSwitchingProtocols && (w.complete || w.status != statusClientClosed) {
 			w.upload.discard(sent)
 		}

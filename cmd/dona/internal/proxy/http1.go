@@ -68,7 +68,11 @@ func (c *http1Conn) serve() net.Conn {
 	c.reader.Reset(c.socket)
 	if secure, ok := c.conn.(*tls.Conn); ok {
 		// net/http logs a failed handshake, and responds to plaintext HTTP.
-		if secure.Handshake() != nil || secure.ConnectionState().NegotiatedProtocol == "h2" {
+		if secure.Handshake() != nil {
+			return secure
+		}
+		if secure.ConnectionState().NegotiatedProtocol == "h2" {
+			c.client.batchWrites()
 			return secure
 		}
 		c.reader.Reset(secure)
@@ -233,7 +237,7 @@ func (b *http1Body) discard() {
 	}
 }
 
-// connContext is the context of all requests on a connection.
+// connContext is the context of all requests on an HTTP/1.1 connection, or of one HTTP/2 stream.
 type connContext struct {
 	context.Context
 	cancel context.CancelFunc

@@ -16,6 +16,9 @@ import (
 // acceptPause is the wait after a failed accept, such as for lack of file descriptors.
 const acceptPause = 50 * time.Millisecond
 
+// closeWait limits how long closing a connection waits for its last write.
+const closeWait = time.Second
+
 // listener admits client connections and serves each as an http1Conn. It is also the
 // net.Listener from which net/http gets the connections that an http1Conn cannot serve.
 type listener struct {
@@ -107,10 +110,20 @@ type clientConn struct {
 	net.Conn  // not *net.TCPConn, whose ReadFrom would bypass Write
 	timeout   time.Duration
 	release   func()
-	idleSince atomic.Int64 // nanoseconds after epoch; 0 = not idle
+	batch     atomic.Pointer[writeBatch] // set for HTTP/2
+	idleSince atomic.Int64               // nanoseconds after epoch; 0 = not idle
 }
 
+func (c *clientConn) batchWrites() { c.batch.Store(&writeBatch{send: c.send, abort: c.Conn.Close}) }
+
 func (c *clientConn) Write(p []byte) (int, error) {
+	if batch := c.batch.Load(); batch != nil {
+		return batch.Write(p)
+	}
+	return c.send(p)
+}
+
+func (c *clientConn) send(p []byte) (int, error) {
 	written := 0
 	if conn, ok := c.Conn.(interface{ TryWrite([]byte) (int, error) }); ok { // saves reading the clock
 		var err error
@@ -126,6 +139,11 @@ func (c *clientConn) Write(p []byte) (int, error) {
 func (c *clientConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func (c *clientConn) Close() error {
+	if batch := c.batch.Load(); batch != nil {
+		// The last frames are still sent, unless the client has stopped reading.
+		defer time.AfterFunc(closeWait, func() { _ = c.Conn.Close() }).Stop()
+		batch.flush()
+	}
 	c.release()
 	return c.Conn.Close()
 }
