@@ -36,6 +36,9 @@ func (g *Guard) ServerOptions() []grpc.ServerOption {
 	if !g.opts.Dev {
 		options = append(options, grpc.Creds(g.conns))
 	}
+	if g.opts.Identity != nil {
+		options = append(options, grpc.ReadBufferSize(0)) // TLS has its own buffer
+	}
 	return options
 }
 

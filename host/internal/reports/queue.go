@@ -23,9 +23,9 @@ const (
 
 // queue is the scheduling state of an Ingester.
 type queue struct {
-	measuring   sync.Map // set of services with a running rollout
-	summarized  sync.Map // set of services without per-batch entries
-	lastDelayed sync.Map // the time of the last delayed report, by service
+	measuring  sync.Map // set of services with a running rollout
+	summarized sync.Map // set of services without per-batch entries
+	firstSlots sync.Map // by service; see inFirstSlot
 
 	mu            sync.Mutex
 	running       bool
@@ -93,7 +93,7 @@ func (q *queue) admit(r *report) (queued bool, err error) {
 		q.hintsSince = now
 		q.measuring.Clear()
 		q.summarized.Clear()
-		q.lastDelayed.Clear()
+		q.firstSlots.Clear()
 	}
 	grouped := r.delayed || q.busy.add(r.id, now)
 	r.mayDelay = q.large.add(r.id, now)

@@ -246,9 +246,6 @@ func (r *Ingester) commit(ctx context.Context, group []*report, grouped bool) {
 	if err == nil {
 		for name, s := range t.services {
 			r.bufferStats(name, s.stats)
-			if s.delayed {
-				r.lastDelayed.Store(name, time.Now())
-			}
 			if s.typeErrors > 0 {
 				r.typeErrors.WithLabelValues(name).Add(float64(s.typeErrors))
 			}

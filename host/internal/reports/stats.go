@@ -77,10 +77,14 @@ func (r *Ingester) measured(service string) bool {
 	return found || r.rollouts != nil && r.rollouts.WasMeasuring(service)
 }
 
-// reportedRecently reports whether a service's delayed reports arrive in more than one slot.
-func (r *Ingester) reportedRecently(service string) bool {
-	last, found := r.lastDelayed.Load(service)
-	return found && time.Since(last.(time.Time)) < quietStatsDelay
+// inFirstSlot reports whether a delayed report about a service arrives in the first slot that
+// has any in this round. Usually that is the only one.
+func (r *Ingester) inFirstSlot(service string) bool {
+	if began, found := r.firstSlots.Load(service); found && time.Since(began.(time.Time)) < round-slotLength {
+		return time.Since(began.(time.Time)) < slotLength
+	}
+	r.firstSlots.Store(service, time.Now())
+	return true
 }
 
 // statsKeys lists the records that writeStats reads.

@@ -53,7 +53,7 @@ func (t *reportTx) run(group []*report) error {
 			}
 		}
 		// A rollout must see its calls without delay. A round's calls need no further merging.
-		if t.grouped && (t.measured(name) || s.delayed && !t.reportedRecently(name)) {
+		if t.grouped && (t.measured(name) || s.delayed && t.inFirstSlot(name)) {
 			if _, err := t.writeStats(t.tx, name, s.stats...); err != nil {
 				return err
 			}

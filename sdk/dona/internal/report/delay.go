@@ -35,7 +35,8 @@ func (r *Reporter) noteDelay(b *donav1.StatsBatch, ack *donav1.ReportAck) {
 	if r.delay.services == nil {
 		r.delay.services = map[string]bool{}
 	}
-	r.delay.until = time.Now().Add(min(time.Duration(ack.DelayMs)*time.Millisecond, maxDelay-time.Since(r.taken)))
+	left := min(maxDelay, maxDelay+r.cfg.Interval-time.Since(r.taken)) // the next batch has waited during retries
+	r.delay.until = time.Now().Add(min(time.Duration(ack.DelayMs)*time.Millisecond, left))
 	addServices(r.delay.services, b.Calls)
 	addServices(r.delay.services, b.Exposures)
 	addServices(r.delay.services, b.Audits)
