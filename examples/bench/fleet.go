@@ -29,7 +29,7 @@ var (
 	fleetSample   = flag.Duration("sample", time.Minute, "fleet: length of the other CPU measurements")
 	fleetWarmUp   = flag.Duration("warmup", slowStart, "fleet: wait before measuring; the default outlasts slow start")
 	fleetBaseline = flag.Bool("baseline", true, "fleet: also measure etcd")
-	earlierHost   = flag.String("host", "", "fleet: also measure reports and rollbacks with this dona-host program, such as an earlier release")
+	earlierHost   = flag.String("host", "", "fleet: also run the reports part with this dona-host program, such as an earlier release")
 	fleetPlain    = flag.Bool("plaintext", false, "fleet: run without TLS, with a development host")
 	fleetPerBatch = flag.Bool("audit-per-batch", false, "fleet: write audit entries for every report instead of summaries")
 	fleetProfile  = flag.String("profile", "", "fleet: write the host's CPU and heap profiles to this directory")

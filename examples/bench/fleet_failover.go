@@ -31,7 +31,7 @@ func fleetFailover() (rows []row, text string, err error) {
 		if err != nil {
 			return err
 		}
-		if err := s.addServices(services); err != nil {
+		if err := cmp.Or(s.addServices(services), s.checkLeases()); err != nil {
 			return err
 		}
 		time.Sleep(*fleetWarmUp)
@@ -71,7 +71,7 @@ func (s *site) startTwoHosts() (*spawn.Child, error) {
 		return nil, err
 	}
 	s.others = []string{address}
-	return s.spawn("other", append(slices.Clone(s.command), "--grpc-listen", address, "--http-listen", "127.0.0.1:0",
+	return s.spawn("other", append(slices.Clone(s.command), "--grpc-listen", address, "--http-ops-listen", "127.0.0.1:0",
 		"--data-dir", s.path("other"), "--debug-socket", s.path("other-debug"), "--attestation-key", s.path("data/attestation.key"))...)
 }
 
@@ -101,7 +101,7 @@ func (s *site) measureFailover(light *lightFleet, clients int) ([]row, error) {
 	go func() {
 		verdicts <- spread(failoverRollouts, 0, func(i int) error {
 			defer func() { ended[i] = time.Since(begin).Seconds() }()
-			return s.awaitVerdict(i)
+			return s.awaitVerdict(serviceName(i), canaryOf(i), time.Second)
 		})
 	}()
 	time.Sleep(2 * time.Second) // until the clients have noticed
@@ -136,13 +136,13 @@ func (s *site) measureFailover(light *lightFleet, clients int) ([]row, error) {
 	}, err
 }
 
-func (s *site) awaitVerdict(i int) error {
+func (s *site) awaitVerdict(service, canary string, poll time.Duration) error {
 	want := donav1.RolloutStatus_STATE_PROMOTED
-	if canaryOf(i) == badVariant {
+	if canary == badVariant {
 		want = donav1.RolloutStatus_STATE_ROLLED_BACK
 	}
-	return retry(6*time.Minute, time.Second, func(ctx context.Context) error {
-		status, err := s.admin.GetStatus(ctx, &donav1.GetStatusRequest{Service: serviceName(i)})
+	return retry(6*time.Minute, poll, func(ctx context.Context) error {
+		status, err := s.admin.GetStatus(ctx, &donav1.GetStatusRequest{Service: service})
 		if err == nil && status.GetRollout().GetState() != want {
 			err = fmt.Errorf("want %s, got %v", want, status.GetRollout())
 		}

@@ -20,6 +20,7 @@ type reportFigures struct {
 	clients                 int
 	program                 string
 	calls, entries          float64 // per second
+	drain, rollback         float64 // seconds
 	dropped, storeMB        float64
 	bytesPerEntry           float64 // of the whole store
 	decided, attested, lost float64 // over the whole run, including a kill
@@ -41,10 +42,10 @@ func fleetReports(store string) ([]row, string, error) {
 
 	smaller := fmt.Sprintf("%d clients", small.clients)
 	first, last := large.quarterRSS()
-	cost := func(work, unit string, goal float64, of func(usage) float64) []row {
-		rows := []row{{work: work, ours: of(large.usage), peer: of(small.usage), unit: unit, what: smaller}}
+	cost := func(work, unit string, goal float64, of func(reportFigures) float64) []row {
+		rows := []row{{work: work, ours: of(large), peer: of(small), unit: unit, what: smaller}}
 		if earlier.program != "" {
-			rows = append(rows, row{work: work, ours: of(large.usage), peer: of(earlier.usage), unit: unit, what: "the other host", limit: goal})
+			rows = append(rows, row{work: work, ours: of(large), peer: of(earlier), unit: unit, what: "the other host", limit: goal})
 		}
 		return rows
 	}
@@ -58,13 +59,15 @@ func fleetReports(store string) ([]row, string, error) {
 		{work: "store size", ours: large.storeMB, peer: small.storeMB, unit: "MB", what: smaller},
 	}
 	rows = slices.Concat(rows,
-		cost("host CPU (one core = 100)", "%", 0.35, func(u usage) float64 { return u.cpu }),
-		cost("disk writes", "MB/s", 0.15, func(u usage) float64 { return u.written }))
+		cost("host CPU (one core = 100)", "%", 0.35, func(u reportFigures) float64 { return u.cpu }),
+		cost("draining an endpoint", "s", 1, func(u reportFigures) float64 { return u.drain }),
+		cost("start of a bad canary until its rollback", "s", 1, func(u reportFigures) float64 { return u.rollback }),
+		cost("disk writes", "MB/s", 0.15, func(u reportFigures) float64 { return u.written }))
 	if *fleetPerBatch {
 		rows = append(rows, row{work: "store size per audit entry", ours: large.bytesPerEntry, unit: "bytes"})
 	}
 	if store == "redis" {
-		rows = append(rows, cost("Redis commands", "/s", 0.15, func(u usage) float64 { return u.commands })...)
+		rows = append(rows, cost("Redis commands", "/s", 0.15, func(u reportFigures) float64 { return u.commands })...)
 		rows = append(rows, row{work: "Redis CPU", ours: large.redisCPU, peer: small.redisCPU, unit: "%", what: smaller})
 	}
 	return rows, fmt.Sprintf("%d services with %d endpoints, residency and 3 flags; %d clients at %d calls/s, each with its own connection. "+
@@ -105,6 +108,11 @@ func (f *reportFigures) measure(s *site, store string, services int) error {
 	f.bytesPerEntry = f.storeMB * 1e6 / after
 	if n := t.failed.Load(); n > 0 {
 		return fmt.Errorf("%d picks failed", n)
+	}
+
+	t.faulty.Store(true)
+	if f.drain, f.rollback, err = s.reactionTimes(min(services, 20)); err != nil {
+		return err
 	}
 
 	s.server.Kill()

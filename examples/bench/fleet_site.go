@@ -129,7 +129,7 @@ func (s *site) startHost(store string) error {
 		return err
 	}
 	s.command = []string{cmp.Or(s.program, program), "--config", s.path("dona.yaml"), "--store", store, "--data-dir", s.path("data"),
-		"--grpc-listen", s.address, "--http-listen", s.metrics, "--debug-socket", s.path("debug")}
+		"--grpc-listen", s.address, "--http-listen", "127.0.0.1:0", "--http-ops-listen", s.metrics, "--debug-socket", s.path("debug")}
 	if *fleetPlain {
 		s.command = append(s.command, "--dev")
 	} else {
