@@ -111,6 +111,7 @@ type clientConn struct {
 	timeout   time.Duration
 	release   func()
 	batch     atomic.Pointer[writeBatch] // set for HTTP/2
+	congested atomic.Bool                // a write has had to wait
 	idleSince atomic.Int64               // nanoseconds after epoch; 0 = not idle
 }
 
@@ -118,7 +119,10 @@ func (c *clientConn) batchWrites() { c.batch.Store(&writeBatch{send: c.send, abo
 
 func (c *clientConn) Write(p []byte) (int, error) {
 	if batch := c.batch.Load(); batch != nil {
-		return batch.Write(p)
+		if !c.congested.Load() {
+			return batch.Write(p)
+		}
+		batch.flush() // the end of a slow download must be sent before net/http closes the connection
 	}
 	return c.send(p)
 }
@@ -130,6 +134,7 @@ func (c *clientConn) send(p []byte) (int, error) {
 		if written, err = conn.TryWrite(p); err != nil || written == len(p) {
 			return written, err
 		}
+		c.congested.Store(true)
 	}
 	_ = c.SetWriteDeadline(time.Now().Add(c.timeout))
 	n, err := c.Conn.Write(p[written:])
