@@ -124,6 +124,9 @@ func TestDelayedFleetRollsBackAsSoon(t *testing.T) {
 	rollback := func(delays bool, options ...dona.Option) (took time.Duration) {
 		withFleet(t, func(f *fleet) {
 			f.expectDelays(delays, "before the rollout")
+			for reported := 0.0; reported < 1; { // until the next slot is furthest away
+				reported += f.run(time.Second)
+			}
 			f.broken = canary
 			must(f.t, f.rollouts.Start(f.t.Context(), "test", defaultRollout(comparison.Gate)))
 			f.runUntil(rollout.Rollback)

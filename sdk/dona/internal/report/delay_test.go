@@ -94,6 +94,7 @@ func TestDelayedCountsAreExact(t *testing.T) {
 			return nil
 		}
 		box.mu.Unlock()
+		time.Sleep(333333 * time.Microsecond) // so that no batch ends between the two calls of a unit
 		for range seconds {
 			r.Open("checkout", []*donav1.OpenCalls{{Service: "checkout", Variant: "v1", Count: 1, Streaming: true}})
 			for i := range 2 * units {
