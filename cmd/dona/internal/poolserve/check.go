@@ -103,8 +103,9 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 	defer tick.Stop()
 	failures, working := map[string][]checked{}, 0
 	ready, waiting := limitPerAddress(entries)
+	concurrency := min(int(s.config.Upstreams[0].Check.MaxInFlight), maxChecks())
 	for started, done := 0, 0; done < len(entries); {
-		for ; started < len(ready) && started-done < int(s.config.Upstreams[0].Check.MaxInFlight); started++ {
+		for ; started < len(ready) && started-done < concurrency; started++ {
 			go func(e proxylist.Entry) { results <- run(ctx, e) }(ready[started])
 		}
 		select {

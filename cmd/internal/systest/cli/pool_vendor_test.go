@@ -70,6 +70,15 @@ func TestPoolCheckReadsLargeList(t *testing.T) {
 	s.mustPrint(0, "1 of 10001 proxies passed", "dona pool check list --allow-private --check-url http://"+s.Address())
 }
 
+func TestPoolCheckWithFewOpenFiles(t *testing.T) {
+	s := newSandbox(t)
+	for range 5 {
+		vendor := systest.Serve(s, func(http.ResponseWriter, *http.Request) { <-time.After(time.Second / 4) })
+		s.sh("seq -f 'http://user%%g:pw@%s' 16 >>list", vendor)
+	}
+	s.mustPrint(0, "80 of 80 proxies passed", "(ulimit -n 64; dona pool check list --allow-private --proxy-timeout 1m --check-url http://"+s.Address()+")")
+}
+
 func TestPoolMessages(t *testing.T) {
 	s := newSandbox(t, "tinyproxy", "curl")
 	tiny := s.startRealProxy(realProxies[1].command, realProxies[1].config)

@@ -1,0 +1,5 @@
+package poolserve
+
+import "math"
+
+func maxChecks() int { return math.MaxInt }
