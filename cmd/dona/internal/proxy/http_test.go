@@ -3,15 +3,19 @@
 package proxy_test
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest"
 )
@@ -151,6 +155,35 @@ func TestSlowClients(t *testing.T) {
 	p.awaitMetric(`errors_total{reason="client_closed",service="web"} 2`)
 	p.awaitMetric("requests_in_flight 0")
 	p.awaitMetric("connections 1") // HTTP/2 loses only its stream
+}
+
+func TestStalledUploadDoesNotBlockItsConnection(t *testing.T) {
+	_, p := proxyTo(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/stalled" {
+			<-t.Context().Done()
+			return
+		}
+		_, _ = io.Copy(w, r.Body)
+	}, "--upstream-timeout", "1h")
+	h2c := &http.Transport{Protocols: &http.Protocols{}}
+	h2c.Protocols.SetUnencryptedHTTP2(true)
+	defer h2c.CloseIdleConnections()
+	client := &http.Client{Transport: h2c, Timeout: time.Minute}
+	upload, body := net.Pipe()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stalled, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.Listen+"/stalled", body)
+	systest.Must(t, err)
+	go func() { _, _ = h2c.RoundTrip(stalled) }()    //nolint:bodyclose // it gets no response
+	for chunk := make([]byte, 64<<10); err == nil; { // until every buffer is full
+		_ = upload.SetWriteDeadline(time.Now().Add(time.Second))
+		_, err = upload.Write(chunk)
+	}
+	resp, err := client.Post("http://"+p.Listen, "text/plain", strings.NewReader("ok"))
+	systest.Must(t, err)
+	echo, err := io.ReadAll(resp.Body)
+	systest.Must(t, cmp.Or(err, resp.Body.Close()))
+	equal(t, "the other upload", string(echo), "ok")
 }
 
 func TestConnectionLimit(t *testing.T) {

@@ -119,6 +119,8 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	server := s.httpServer(http.HandlerFunc(s.handle))
 	server.BaseContext = func(net.Listener) context.Context { return running }
 	server.ConnState = trackIdle
+	// By default, one upload that its endpoint does not read uses up the connection's window.
+	server.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 20, MaxReceiveBufferPerConnection: 4<<20 - 1}
 	server.Protocols = &http.Protocols{}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(s.config.Secure())
