@@ -22,6 +22,9 @@ var (
 	formattedID  = regexp.MustCompile(`^(-?\d+[.,]0+|-?[1-9]\d{0,2}(,\d\d|[.,'’\pZ]\d{3})*[.,'’\pZ]\d{3}([.,]0+)?|=".*"|=\d+)$`)
 	shortDecimal = regexp.MustCompile(`^-?\d{1,3}\.\d+$`)
 	idAttribute  = regexp.MustCompile(`^@unit$|(^|[._-])id$|I[Dd]$`)
+	listFile     = regexp.MustCompile(`(?i)\.(csv|tsv|txt)$`)
+
+	networkAttribute = regexp.MustCompile(`(?i)net|cidr|prefix|range`)
 )
 
 // notationWarning reports values in a notation that the condition reads differently, or returns "".
@@ -34,6 +37,9 @@ func notationWarning(c *donav1.Condition) string {
 	}
 	if id := formattedIDExample(c); id != "" {
 		return fmt.Sprintf("has IDs that look formatted by a spreadsheet, such as %.40q, and differ from the plain IDs; export the column as text", id)
+	}
+	if len(c.Values) == 1 && c.Operator <= donav1.Condition_OPERATOR_NOT_IN && idAttribute.MatchString(c.GetAttribute()) && listFile.MatchString(c.Values[0]) {
+		return fmt.Sprintf("reads %.60q as an ID; to load a file with the CLI, write in_file or not_in_file", c.Values[0])
 	}
 	for i := 0; i < len(c.Values) && !IsLong(c); i++ {
 		if meant := intendedPattern(c, c.Values[i]); meant != nil {
@@ -82,7 +88,7 @@ func mayBeFormatted(value string) bool {
 	return i >= 0 && (value[i] < 'A' || value[i] > 'z')
 }
 
-// intendedPattern translates a value with wildcards or a misplaced regular expression.
+// intendedPattern translates a value with wildcards, a network or a misplaced regular expression.
 // It returns nil for any other value.
 func intendedPattern(c *donav1.Condition, value string) *donav1.Condition {
 	const matches = donav1.Condition_OPERATOR_MATCHES
@@ -93,6 +99,9 @@ func intendedPattern(c *donav1.Condition, value string) *donav1.Condition {
 			meant.Subject = &donav1.Condition_Attribute{Attribute: "ATTRIBUTE"}
 		}
 		return meant
+	}
+	if _, err := netip.ParsePrefix(value); err == nil && c.Operator <= donav1.Condition_OPERATOR_NOT_IN && !networkAttribute.MatchString(c.GetAttribute()) {
+		return with(donav1.Condition_OPERATOR_CIDR, c.Values...)
 	}
 	if m := delimitedPattern.FindStringSubmatch(value); m != nil {
 		meant := with(matches, m[1]+m[2])
@@ -110,7 +119,7 @@ func intendedPattern(c *donav1.Condition, value string) *donav1.Condition {
 		return with(matches, value)
 	case glob == "*" && c.Operator <= donav1.Condition_OPERATOR_NOT_IN:
 		return with(donav1.Condition_OPERATOR_EXISTS)
-	case !strings.Contains(glob, "*") || text == "" || glob == "*/*":
+	case !strings.Contains(glob, "*") || text == "" || glob == "*/*" || strings.HasSuffix(glob, ":*"): // a media range or a scope
 		return nil
 	case strings.Contains(text, "*"):
 		return with(matches, "^"+strings.ReplaceAll(regexp.QuoteMeta(glob), `\*`, ".*")+"$")

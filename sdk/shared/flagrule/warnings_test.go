@@ -76,12 +76,15 @@ func TestWarningsAboutConditions(t *testing.T) {
 		`write email matches ^qa-.*@x\.com$`:  {"email = qa-*@x.com", `email = ^qa-.*@x\.com$`},
 		`write email matches @example\.com$`:  {`email matches /@example\.com$/`, `email = /@example\.com$/`},
 		"write agent matches/i chrome":        {"agent matches /chrome/i"},
+		"write ip cidr 10.0.0.0/8":            {"ip in 10.0.0.0/8"},
+		"in_file":                             {"@unit in ids.csv", "@unit not_in banned.txt"},
 		"as text": {
 			"@unit not_in 1001.0,1002.0", "@unit in 1.0,2.0", "tenant in 1001.00", `tenant in 7,8,9,"1,001"`, "userId in 1.001", `t in "1001,0"`,
 			`t in "1 001"`, `t in "1\u202f001"`, `t in "1’001"`, `t in "1,00,001"`, `t in "1.001,00"`, `t in "=\"00123\""`, "t in 1.234.567",
 		},
 		"": {
 			"n num_eq 1,500", "path matches /api/", `path matches /v\d+/`, `path matches /\.git/`, "path starts_with /api/", "accept = */*", "text contains *",
+			`scopes in "repo:*"`, "subnet = 10.0.0.0/8", "ip cidr 10.0.0.0/8", "page = robots.txt",
 			"os in 16.0,17.0", "build = 10.15.100", "paid = 10.00", "ratio = 0.125", "@unit in 192.168.100.200", "@unit in 1001,1002,1003.0", "url contains %20", "range = ^1.2",
 		},
 	} {
