@@ -127,6 +127,7 @@ func TestDelayedFleetRollsBackAsSoon(t *testing.T) {
 			for reported := 0.0; reported < 1; { // until the next slot is furthest away
 				reported += f.run(time.Second)
 			}
+			f.run(3 * time.Second)
 			f.broken = canary
 			must(f.t, f.rollouts.Start(f.t.Context(), "test", defaultRollout(comparison.Gate)))
 			f.runUntil(rollout.Rollback)
