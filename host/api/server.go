@@ -89,6 +89,11 @@ func NewEdge(o Options) (*Edge, error) {
 		Dev: o.Dev, Plaintext: o.Plaintext, Identity: o.Identity, TrustDomain: o.TrustDomain,
 		Roles: o.Roles, Revocations: o.Revocations, Reauthorise: o.Reauthorise, Tokens: tokens,
 		Policy: ruleFor, WaitingForStore: o.ControlPlane == nil, Monitor: o.Monitor,
+		OnBacklog: func() {
+			if o.ControlPlane != nil && o.ControlPlane.Sessions != nil {
+				o.ControlPlane.Sessions.AwaitReconnects()
+			}
+		},
 		Environment: o.Environment, Published: admission.Environment(o.Published),
 		Caps: admission.Caps(o.Caps), Bounds: admission.Bounds(o.Bounds), SendTimeout: o.SendTimeout, Memory: o.Memory,
 		Codec: xdsCodec{snapshot.Codec()}, Logger: o.Logger, Registerer: o.Registerer,

@@ -34,3 +34,27 @@ func (r *Registry) pauseGrace() time.Duration {
 	}
 	return r.rules.TTL()
 }
+
+const (
+	// reconnectWait covers the 30 s for which a client avoids a host that rejected it.
+	reconnectWait = 35 * time.Second
+	// maxReconnectWait keeps a flood of connections from preserving dead endpoints.
+	maxReconnectWait = 5 * time.Minute
+)
+
+// AwaitReconnects postpones the expiry of leases that have no stream on this host. Call it when
+// the host is too busy to accept a connection, which may have been an endpoint's.
+func (r *Registry) AwaitReconnects() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.backlogSeen) > reconnectWait {
+		r.backlogBegan = time.Now()
+	}
+	r.backlogSeen = time.Now()
+}
+
+func (r *Registry) mayBeReconnecting(n name) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Since(r.backlogSeen) <= reconnectWait && time.Since(r.backlogBegan) <= maxReconnectWait && r.streams[n] == nil
+}

@@ -12,10 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -96,6 +97,8 @@ type Registry struct {
 	mu           sync.Mutex // held for map work only
 	streams      map[name]*Stream
 	nextDeferred int64 // store clock before which no deferred renewal ends, in ms
+
+	backlogBegan, backlogSeen time.Time // see AwaitReconnects; guarded by mu
 }
 
 // New returns a registry that accepts nothing before [Registry.Start].

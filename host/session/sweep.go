@@ -164,6 +164,10 @@ func (r *Registry) due(tx store.ReadTx, now int64) (due map[string][]string, hel
 		if !ok || n.plane != r.name {
 			continue
 		}
+		if r.mayBeReconnecting(n) {
+			held++
+			continue
+		}
 		if len(due[n.scope]) == 0 {
 			oldest[n.scope] = int64(e.Score)
 			freezes = append(freezes, freezeKey(r.name, n.scope))

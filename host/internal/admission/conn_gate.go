@@ -26,9 +26,10 @@ const closeDelay = time.Second
 type connGate struct {
 	credentials.TransportCredentials // TLS or plaintext
 
-	opts     Options
-	metrics  *metrics
-	warnings rate.Sometimes
+	opts       Options
+	metrics    *metrics
+	warnings   rate.Sometimes
+	handshakes handshakeQueue
 
 	mu        sync.Mutex
 	total     int
@@ -42,7 +43,7 @@ type peerKey struct{ actor, address string }
 type peerCounts struct{ connections, calls int }
 
 func newConnGate(o Options, m *metrics) *connGate {
-	g := &connGate{TransportCredentials: insecure.NewCredentials(), opts: o, metrics: m, warnings: rate.Sometimes{Interval: 10 * time.Second},
+	g := &connGate{TransportCredentials: insecure.NewCredentials(), opts: o, metrics: m, handshakes: newHandshakeQueue(), warnings: rate.Sometimes{Interval: 10 * time.Second},
 		peers: map[peerKey]*peerCounts{}, certified: map[*peerConn]struct{}{}}
 	if o.Revocations != nil {
 		o.Revocations.OnChange(g.closeRevoked)
@@ -63,6 +64,14 @@ func (g *connGate) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 	if !g.acquireConn() {
 		g.warnings.Do(func() { g.opts.Logger.Warn("rejected a connection", "error", errFull) })
 		return nil, nil, g.reject("full", errFull)
+	}
+	if !g.handshakes.awaitTurn() {
+		if g.opts.OnBacklog != nil {
+			g.opts.OnBacklog()
+		}
+		g.releaseConn()
+		g.warnings.Do(func() { g.opts.Logger.Warn("rejected a connection", "error", errHandshakeBacklog) })
+		return nil, nil, g.reject("full", errHandshakeBacklog)
 	}
 	conn, info, err := g.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
