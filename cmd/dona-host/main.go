@@ -38,7 +38,7 @@ const (
 // gcPercent lets a small or busy host grow by 80% between collections. A large one, whose
 // memory is mostly idle streams, grows by as little as 30%.
 func gcPercent(live, garbageRate float64) int {
-	const minAllowance, minSeconds = 48 << 20, 1.5
+	const minAllowance, minSeconds = 48 << 20, 4
 	return int(min(max(100*max(minAllowance, minSeconds*garbageRate)/live, 30), 80))
 }
 

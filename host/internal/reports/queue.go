@@ -95,7 +95,7 @@ func (q *queue) admit(r *report) (queued bool, err error) {
 		q.summarized.Clear()
 		q.firstSlots.Clear()
 	}
-	grouped := r.delayed || q.busy.add(r.id, now)
+	grouped := q.busy.add(r.id, now) || r.delayed
 	r.mayDelay = q.large.add(r.id, now)
 	scale := 1
 	if r.urgent {

@@ -158,8 +158,8 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 	}
 	ack = &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: one.result.dropped, ExposureCounts: true}
 	var delay time.Duration
-	if one.mayDelay && b.AcceptsDelay {
-		delay = r.delay(&one.result)
+	if b.AcceptsDelay {
+		delay = r.delay(one)
 		ack.DelayMs = uint32((delay + time.Millisecond - 1).Milliseconds())
 	}
 	for _, seen := range one.result.seen {

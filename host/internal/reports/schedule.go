@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/dodona-project/dodona/host/internal/callers"
 )
 
 const (
@@ -17,6 +15,8 @@ const (
 	slotLength    = time.Second
 	slotsPerRound = 15
 	round         = slotsPerRound * slotLength
+	// Services prefer every third slot, because fewer and larger commits write fewer pages.
+	slotStride = 3
 )
 
 // schedule assigns slots. The callers of a service share one where possible, so that its
@@ -41,11 +41,13 @@ func (s *schedule) book(service string, now time.Time) time.Duration {
 		}
 	}
 	limit := max(maxGroupReports, total/slotsPerRound*5/4)
-	preferred := int64(maphash.String(s.seed, service) % slotsPerRound)
+	preferred := int64(maphash.String(s.seed, service) % (slotsPerRound / slotStride) * slotStride)
 	for offset := preferred + slotsPerRound - first%slotsPerRound; ; offset++ {
 		if slot := first + offset%slotsPerRound; s.booked[slot] < limit {
+			// Each group's worth of a large slot arrives a little later than the last.
+			late := time.Duration(s.booked[slot]/maxGroupReports%4) * slotLength / 4
 			s.booked[slot]++
-			return time.Unix(0, slot*int64(slotLength)).Sub(now)
+			return min(time.Unix(0, slot*int64(slotLength)).Sub(now)+late, round)
 		}
 	}
 }
@@ -59,10 +61,10 @@ func (r *Ingester) idle(name string, s Service) bool {
 }
 
 // delay returns how long the sender of a counted report should hold back routine items.
-func (r *Ingester) delay(result *reportResult) time.Duration {
-	if result.watched || len(result.seen) == 0 {
+func (r *Ingester) delay(one *report) time.Duration {
+	if !one.mayDelay || one.result.watched || len(one.items) == 0 {
 		return 0
 	}
-	first := slices.MinFunc(result.seen, func(a, b callers.Report) int { return cmp.Compare(a.Service, b.Service) })
-	return r.schedule.book(first.Service, time.Now())
+	first := slices.MinFunc(one.items, func(a, b *serviceItems) int { return cmp.Compare(a.service, b.service) })
+	return r.schedule.book(first.service, time.Now())
 }

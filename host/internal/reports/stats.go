@@ -21,6 +21,8 @@ const (
 	// maxBufferedStats bounds the buffer, in items.
 	maxBufferedStats   = 200_000
 	servicesPerStatsTx = 16
+	// A group with more services, as in a backlog, buffers their statistics to commit sooner.
+	maxSlotServices = 32
 )
 
 // stats are the best-effort part of reports about one service. They feed rollout

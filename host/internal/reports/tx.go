@@ -53,7 +53,7 @@ func (t *reportTx) run(group []*report) error {
 			}
 		}
 		// A rollout must see its calls without delay. A round's calls need no further merging.
-		if t.grouped && (t.measured(name) || s.delayed && t.inFirstSlot(name)) {
+		if t.grouped && (t.measured(name) || s.delayed && len(t.services) <= maxSlotServices && t.inFirstSlot(name)) {
 			if _, err := t.writeStats(t.tx, name, s.stats...); err != nil {
 				return err
 			}
@@ -97,18 +97,20 @@ func (t *reportTx) count(r *report) error {
 		return err
 	case fence.Kind == session.Replay:
 		r.result = reportResult{replay: true, dropped: fence.Dropped}
-		return nil
 	}
 	for _, items := range r.items {
 		s, err := t.service(r.by, items.service)
 		if err != nil {
 			return err
 		}
+		r.result.watched = r.result.watched || s != nil && !t.idle(items.service, s.Service)
+		if r.result.replay { // it still gets its delay, or an overload would make callers report more often
+			continue
+		}
 		if s == nil {
 			r.result.dropped += items.total
 			continue
 		}
-		r.result.watched = r.result.watched || !t.idle(items.service, s.Service)
 		r.result.dropped += items.invalid
 		r.result.offTime += items.offTime
 		r.result.applied = append(r.result.applied, items.applied...)

@@ -88,7 +88,7 @@ func TestDelayedCountsAreExact(t *testing.T) {
 	delayed(t, func(t *testing.T, r *report.Reporter, p *decide.Program, box *inbox) {
 		box.mu.Lock()
 		box.answer = func(n int) error {
-			if n >= 2 && n < 12 {
+			if n >= 2 && n < 4 {
 				return status.Error(codes.Unavailable, "an outage")
 			}
 			return nil
@@ -130,4 +130,46 @@ func totalCount[T interface{ GetCount() uint32 }](items []T) (n uint32) {
 		n += item.GetCount()
 	}
 	return n
+}
+
+func TestDelayedBatchIsRetriedSlowlyUntilACallFails(t *testing.T) {
+	delayed(t, func(t *testing.T, r *report.Reporter, p *decide.Program, box *inbox) {
+		box.mu.Lock()
+		box.answer = func(n int) error {
+			if n == 1 {
+				return status.Error(codes.Unavailable, "overloaded")
+			}
+			return nil
+		}
+		box.mu.Unlock()
+		time.Sleep(18 * time.Second)
+		if n := len(box.all()); n != 2 {
+			t.Fatalf("got %d attempts, want no retry yet", n)
+		}
+		r.Outcome(p, 0, report.Outcome{})
+		time.Sleep(2 * time.Second)
+		if got := box.all(); len(got) != 4 || got[3].Calls[0].Success {
+			t.Errorf("got %v, want the retry and the failure", got)
+		}
+	})
+}
+
+func TestExposuresSurviveAFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		back := time.Now().Add(time.Minute)
+		p, r := program(t), start(&inbox{counts: true, answer: func(n int) error {
+			if n > 0 && time.Now().Before(back) {
+				return status.Error(codes.Unavailable, "no host")
+			}
+			return nil
+		}})
+		for i := range 1400 {
+			res := p.Decide(&decide.Request{Unit: fmt.Sprint(i)})
+			r.Decision(p, &res, fmt.Sprint(i), "")
+			time.Sleep(50 * time.Millisecond)
+		}
+		if err := r.Close(t.Context()); err != nil || r.Stats().Dropped > 0 {
+			t.Errorf("got %+v, %v", r.Stats(), err)
+		}
+	})
 }

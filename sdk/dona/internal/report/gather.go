@@ -163,6 +163,9 @@ func (g *gather) expose(e *event, now time.Time) (lost uint64) {
 	if e.missed == 0 && e.flag < 0 {
 		return 0
 	}
+	if g.counted && len(g.exposures) > 0 && g.exposed+bits.OnesCount64(e.missed) >= maxExposures {
+		g.groupExposures() // makes room while no host responds
+	}
 	k := exposureKey{e.program, e.who()}
 	x := g.exposures[k]
 	if x == nil {

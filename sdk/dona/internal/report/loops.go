@@ -146,6 +146,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	}
 	delayed := !g.prompt && r.delay.services != nil
 	r.next, r.applied = newGather(), map[string]standing{}
+	r.next.counted = r.counted
 	r.mu.Unlock()
 	if g.gap {
 		r.gap.Store(true)
@@ -238,6 +239,10 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 		if dropped := r.Stats().Dropped - droppedBefore; dropped > 0 && time.Since(r.warnedFull) >= tellPause {
 			r.warnedFull = time.Now()
 			r.cfg.Log.Warn("dropping report items until a host accepts reports again", "dropped", dropped, "error", err)
+		}
+		if b.Delayed { // prompt retries would multiply the load on a host that is already in trouble
+			r.await(time.Duration((0.5+r.cfg.Random()/2)*float64(maxDelay)), func() bool { return r.next.prompt || r.next.half() })
+			signal(r.due) // await may have consumed it
 		}
 		if !r.pause(retry.Next(false)) {
 			lose(context.Cause(r.sendCtx))
