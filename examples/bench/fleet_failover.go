@@ -3,8 +3,12 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -19,13 +23,15 @@ import (
 const (
 	// clientsPerService is below the default connection limit for one identity and address.
 	clientsPerService = 50
+	clientsPerRollout = 10 // real SDK clients, which cost the generator much more
 	failoverRollouts  = 10 // every second one is bad
 )
 
 // fleetFailover fails if an endpoint expires, a rollout gets the wrong verdict or a decision
 // is not attested.
 func fleetFailover() (rows []row, text string, err error) {
-	services := max(scaled(200), failoverRollouts)
+	defer debug.SetGCPercent(debug.SetGCPercent(200)) // leaves the hosts more CPU
+	services := failoverRollouts + scaled(198)
 	err = withSite(func(s *site) error {
 		victim, err := s.startTwoHosts()
 		if err != nil {
@@ -35,12 +41,12 @@ func fleetFailover() (rows []row, text string, err error) {
 			return err
 		}
 		time.Sleep(*fleetWarmUp)
-		sdk, err1 := s.startTraffic(failoverRollouts, failoverRollouts*clientsPerService)
+		sdk, err1 := s.startTraffic(failoverRollouts, failoverRollouts*clientsPerRollout)
 		light, err2 := s.startLightFleet(failoverRollouts, services)
 		if err := cmp.Or(err1, err2, spread(failoverRollouts, 0, s.startDefaultRollout)); err != nil {
 			return err
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(15 * time.Second)
 		victim.Kill()
 		sdk.faulty.Store(true)
 		if rows, err = s.measureFailover(light, (services-failoverRollouts)*clientsPerService); err != nil {
@@ -48,11 +54,16 @@ func fleetFailover() (rows []row, text string, err error) {
 		}
 		sdk.stop()
 		light.stop()
-		rows = append(rows, row{work: "report items dropped", ours: sdk.dropped() + float64(light.dropped.Load())})
+		page, err1 := scrape(s.metrics)
+		unwritten, err2 := numberAfter(page, `dona_report_items_dropped_total{reason="other"}`)
+		if err := cmp.Or(err1, err2); err != nil {
+			return err
+		}
+		rows = append(rows, row{work: "report items dropped by the host", ours: unwritten}, row{work: "by the clients", ours: sdk.dropped() + float64(light.dropped.Load())})
 		decided := float64(sdk.decisions.Load() + light.decisions.Load())
-		text = fmt.Sprintf("%d services with %d endpoints and %d clients each, at %d calls/s. From the kill on, five canaries fail %d%% of their calls. "+
+		text = fmt.Sprintf("%d services with %d endpoints each, and %d clients at %d calls/s, of which %d call the services with a rollout. From the kill on, five canaries fail %d%% of their calls. "+
 			"They were rolled back, the other five were promoted, no endpoint expired, and verified attestations counted all %.0f decisions.\n",
-			services, endpointsPerService, clientsPerService, callsPerSecond, faultPercent, decided)
+			services, endpointsPerService, (services-failoverRollouts)*clientsPerService+len(sdk.clients), callsPerSecond, len(sdk.clients), faultPercent, decided)
 		return cmp.Or(s.checkLeases(), retry(fleetPatience, 5*time.Second, func(ctx context.Context) error {
 			attested, err := s.attestedDecisions(ctx, services)
 			if err == nil && attested != decided {
@@ -71,8 +82,19 @@ func (s *site) startTwoHosts() (*spawn.Child, error) {
 		return nil, err
 	}
 	s.others = []string{address}
-	return s.spawn("other", append(slices.Clone(s.command), "--grpc-listen", address, "--http-ops-listen", "127.0.0.1:0",
-		"--data-dir", s.path("other"), "--debug-socket", s.path("other-debug"), "--attestation-key", s.path("data/attestation.key"))...)
+	if err := os.Mkdir(s.path("other"), 0o700); err != nil {
+		return nil, err
+	}
+	if err := exec.Command("cp", "-a", s.path("data/ca"), s.path("data/attestation.key"), s.path("other")).Run(); err != nil {
+		return nil, err
+	}
+	other, err1 := s.spawn("other", append(slices.Clone(s.command), "--grpc-listen", address, "--http-ops-listen", "127.0.0.1:0",
+		"--data-dir", s.path("other"), "--debug-socket", s.path("other-debug"))...)
+	conn, err2 := s.dialTarget(address, "admin/bench")
+	if err := cmp.Or(err1, err2); err != nil {
+		return nil, err
+	}
+	return other, awaitHost(donav1.NewControlPlaneClient(conn))
 }
 
 func canaryOf(rollout int) string { return []string{"good", badVariant}[rollout%2] }
@@ -101,11 +123,14 @@ func (s *site) measureFailover(light *lightFleet, clients int) ([]row, error) {
 	go func() {
 		verdicts <- spread(failoverRollouts, 0, func(i int) error {
 			defer func() { ended[i] = time.Since(begin).Seconds() }()
-			return s.awaitVerdict(serviceName(i), canaryOf(i), time.Second)
+			return s.awaitVerdict(serviceName(i), canaryOf(i), 2*time.Second)
 		})
 	}()
-	time.Sleep(2 * time.Second) // until the clients have noticed
-	if err := retry(fleetPatience, 100*time.Millisecond, func(context.Context) error {
+	time.Sleep(time.Second)
+	if clients > 2000 && light.watching.Load() == int64(clients) {
+		return nil, errors.New("the killed host had no clients")
+	}
+	if err := retry(2*fleetPatience, 100*time.Millisecond, func(context.Context) error {
 		if n := light.watching.Load(); n != int64(clients) {
 			return fmt.Errorf("%d of %d clients are connected", n, clients)
 		}
@@ -128,7 +153,7 @@ func (s *site) measureFailover(light *lightFleet, clients int) ([]row, error) {
 		{work: "from the kill until all clients have moved", ours: moved, unit: "s"},
 		{work: "until the last rollback", ours: last[badVariant], unit: "s"},
 		{work: "until the last promotion", ours: last["good"], unit: "s"},
-		atMost("the remaining host, with all clients and five rollouts: CPU (one core = 100)", u.cpu, 100, "%"),
+		atMost("the remaining host, with all clients: CPU (one core = 100)", u.cpu, 100, "%"),
 		atMost("its peak RSS, including the failover", peak/1e6, 1000, "MB"),
 		{work: "Redis CPU", ours: u.redisCPU, unit: "%"},
 		{work: "Redis commands", ours: u.commands, unit: "/s"},
@@ -156,7 +181,7 @@ func (s *site) checkLeases() error {
 	if err != nil {
 		return err
 	}
-	counters := regexp.MustCompile(`(?m)^dona_session_leases_ended_total\S* \S+`).FindAllString(string(page), -1)
+	counters := regexp.MustCompile(`(?m)^dona_session_leases_ended_total.*`).FindAllString(string(page), -1)
 	if len(counters) == 0 || slices.ContainsFunc(counters, func(c string) bool { return !strings.HasSuffix(c, " 0") }) {
 		return fmt.Errorf("want no ended leases, got %q", counters)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
@@ -38,11 +39,13 @@ func (s *site) startLightFleet(from, to int) (*lightFleet, error) {
 	var reporting sync.WaitGroup
 	f := &lightFleet{stop: func() { cancel(); reporting.Wait() }}
 	clients := (to - from) * clientsPerService
-	return f, spread(clients, time.Duration(clients)*4*time.Millisecond, func(i int) error {
-		c := &lightClient{fleet: f, id: fmt.Sprint("light-", i), service: serviceName(from + i/clientsPerService), changed: make(chan struct{}, 1)}
+	return f, spread(clients, time.Duration(clients)*5*time.Millisecond, func(i int) error {
+		c := &lightClient{fleet: f, id: fmt.Sprint("light-", i), service: serviceName(from + i/2%(to-from)), changed: make(chan struct{}, 1)}
 		hosts, order := manual.NewBuilderWithScheme("hosts"), []string{s.address, s.others[0]}
 		hosts.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: order[i%2]}, {Addr: order[1-i%2]}}})
 		conn, err := s.dialTarget("hosts:///", "svc/"+c.service, grpc.WithResolvers(hosts),
+			grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: 5 * time.Second, Backoff: grpcbackoff.Config{BaseDelay: time.Second, Multiplier: 2, Jitter: 0.9, MaxDelay: 15 * time.Second}}),
+			grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
 			grpc.WithStaticStreamWindowSize(2<<20), grpc.WithStaticConnWindowSize(2<<20), grpc.WithReadBufferSize(0))
 		if err != nil {
 			return err
@@ -89,7 +92,11 @@ func (c *lightClient) report(ctx context.Context, stop <-chan struct{}) {
 			batch.Applied = []*donav1.AppliedConfig{{Service: c.service, Version: applied}}
 		}
 		batch.Delayed = ack.GetDelayMs() > 0 && batch.Applied == nil
-		err := retry(fleetPatience, time.Second, func(context.Context) (err error) {
+		pause := rand.N(5 * time.Second)
+		if batch.Delayed {
+			pause = 7500*time.Millisecond + rand.N(7500*time.Millisecond)
+		}
+		err := retry(2*fleetPatience, pause, func(context.Context) (err error) {
 			ack, err = c.api.ReportStats(ctx, batch)
 			return err
 		})

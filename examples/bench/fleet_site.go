@@ -147,8 +147,12 @@ func (s *site) runHost() (err error) {
 	if s.server, err = s.spawn("server", s.command...); err != nil {
 		return err
 	}
+	return awaitHost(s.admin)
+}
+
+func awaitHost(admin donav1.ControlPlaneClient) error {
 	return retry(time.Minute, 100*time.Millisecond, func(ctx context.Context) error {
-		_, err := s.admin.ListServices(ctx, &donav1.ListServicesRequest{})
+		_, err := admin.ListServices(ctx, &donav1.ListServicesRequest{})
 		return err
 	})
 }

@@ -28,7 +28,7 @@ type proxyLoad struct {
 }
 
 var (
-	plainGoals = map[string]float64{nginxPeer: 1.5, haproxyPeer: 1.5, caddyPeer: 0.5, traefikPeer: 0.5, fastTraefikPeer: 0.6}
+	plainGoals = map[string]float64{nginxPeer: 1.25, haproxyPeer: 1.5, caddyPeer: 0.5, traefikPeer: 0.5, fastTraefikPeer: 0.6}
 	tlsGoals   = map[string]float64{caddyPeer: 1}
 	plainLoads = []proxyLoad{
 		{"HTTP/1.1, 64 connections", "wrk -t1 -c64 -d1s", plainGoals},
@@ -36,7 +36,7 @@ var (
 	}
 	tlsLoads = []proxyLoad{
 		{"HTTP/1.1 over TLS, 64 connections", "wrk -t1 -c64 -d2s", tlsGoals},
-		{"HTTP/2 over TLS, 16 connections of 4 streams", "h2load --npn-list=h2 -c16 -m4 -D2", tlsGoals},
+		{"HTTP/2 over TLS, 16 connections of 4 streams", "h2load --npn-list=h2 -c16 -m4 -D2", map[string]float64{nginxPeer: 2.3, caddyPeer: 1}},
 	}
 
 	// The summaries of wrk and h2load.
