@@ -30,8 +30,11 @@ func TestUnitsRestartAfterACrash(t *testing.T) {
 			t.Errorf("%s: Restart=%v, want always", unit, got)
 		}
 		for _, status := range settings["RestartPreventExitStatus"] {
-			released := filepath.Base(unit) == "dona-run@.service" && (status == "0" || status == "6") // retired or rolled back
-			if status != "3" && !released {
+			permanent := "3" // invalid configuration
+			if filepath.Base(unit) == "dona-run@.service" {
+				permanent = "6" // rolled back; 0 also follows a SIGTERM, and 3 can be the application's code
+			}
+			if status != permanent {
 				t.Errorf("%s is not restarted after exit status %s", unit, status)
 			}
 		}
