@@ -276,7 +276,7 @@ egress-clients: ## test the gateway with curl, git, Go, Node.js and Chromium
 egress-realtime: ## test a mostly bad proxy list and two minutes of list turnover; requires an idle machine
 	$(GO) test -v -count=1 -timeout 30m -run '^TestMostlyBadList$$' ./cmd/internal/systest/gateway -realtime 1m
 	@.ci/install microsocks squid tinyproxy
-	$(GO) test -v -count=1 -run '^TestListTurnover$$' ./cmd/internal/systest/cli -turnover 2m
+	$(GO) test -v -count=1 -run '^TestListTurnover$$' ./cmd/internal/systest/pools -turnover 2m
 
 .PHONY: node-client
 node-client: ## test the Node.js client example against the Go SDK

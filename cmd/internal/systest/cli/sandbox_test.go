@@ -5,118 +5,96 @@
 package cli
 
 import (
-	"context"
-	"flag"
 	"fmt"
-	"os"
 	"os/exec"
-	"os/signal"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/dodona-project/dodona/host/spawn"
+	"github.com/dodona-project/dodona/cmd/internal/systest/shell"
 	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// scriptTimeout is reached only by a script that hangs.
-const scriptTimeout = 10 * time.Minute
+func TestMain(m *testing.M) { shell.Main(m) }
 
-func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // these tests mostly wait, and -parallel overrides it
-	// Under nohup, the programs would inherit the ignored signal. They do not inherit a handler.
-	if signal.Ignored(syscall.SIGHUP) {
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-	}
-	m.Run()
-}
-
-// sandbox runs shell commands in a system's directory, with private host ports.
+// sandbox adds hosts and the service "web" to a shell.Sandbox.
 type sandbox struct {
-	*testing.T
-	*systest.System
-	host      string
-	env       []string // added to the environment of every command
-	processes int
+	shell.Sandbox
+	host string // the addresses of the hosts that commands use
 }
 
 func newSandbox(t *testing.T, tools ...string) *sandbox {
-	systest.Long(t)
-	for _, tool := range append(tools, "bash") {
-		systest.Tool(t, tool)
-	}
-	bin := systest.Programs(t)
-	s := &sandbox{T: t, System: systest.New(t, bin)}
-	s.must(os.Symlink(bin, s.Path("bin")))
-	s.host = s.Address()
-	bootstrap := s.Address()
-	s.setenv("PATH="+bin+":"+os.Getenv("PATH"), "TMPDIR="+s.Path("t"),
-		"DONA_HOST="+s.host, "DONA_GRPC_LISTEN="+s.host, "DONA_HTTP_LISTEN="+s.Address(),
-		"DONA_BOOTSTRAP="+bootstrap, "DONA_BOOTSTRAP_LISTEN="+bootstrap,
-		"http_proxy=", "all_proxy=", "ALL_PROXY=", "no_proxy=", "NO_PROXY=")
-	return s
+	s := shell.New(t, tools...)
+	return &sandbox{Sandbox: *s, host: s.Host}
 }
 
-func (s *sandbox) setenv(variables ...string) { s.env = append(s.env, variables...) }
+func (s *sandbox) setenv(variables ...string) { s.Export(variables...) }
 
 func (s *sandbox) must(err error) {
 	s.Helper()
-	systest.Must(s, err)
+	s.Must(err)
 }
 
-func (s *sandbox) port() string { return strings.TrimPrefix(s.Address(), "127.0.0.1:") }
+func (s *sandbox) port() string { return s.Port() }
 
-// read returns an empty string for a file that does not exist yet.
-func (s *sandbox) read(name string) string {
-	text, _ := os.ReadFile(s.Path(name))
-	return string(text)
-}
+func (s *sandbox) read(name string) string { return s.Read(name) }
 
-// checkout returns the absolute path of a file in the repository.
-func (s *sandbox) checkout(name string) string {
-	path, err := filepath.Abs("../../../../" + name)
-	s.must(err)
-	return path
-}
+func (s *sandbox) checkout(name string) string { return s.Checkout(name) }
 
-func (s *sandbox) page(name string) string {
-	text, err := os.ReadFile(s.checkout(name))
-	s.must(err)
-	return string(text)
-}
+func (s *sandbox) page(name string) string { return s.Page(name) }
 
-// codeBlock returns the first block of a page that is in the given language.
-func (s *sandbox) codeBlock(page, language string) string {
-	_, rest, _ := strings.Cut(s.page(page), "```"+language+"\n")
-	text, _, _ := strings.Cut(rest, "```")
-	return text
-}
+func (s *sandbox) codeBlock(page, language string) string { return s.CodeBlock(page, language) }
 
-func (s *sandbox) command(script string) *exec.Cmd {
-	ctx, cancel := context.WithTimeout(s.Context(), scriptTimeout)
-	s.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, "bash", "-ec", script)
-	cmd.Dir, cmd.Env = s.Path(), append(spawn.Environ(os.Environ(), s.Path()), s.env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	return cmd
-}
+func (s *sandbox) command(script string) *exec.Cmd { return s.Command(script) }
 
-// sh runs a script that must succeed and returns its output.
 func (s *sandbox) sh(format string, args ...any) string {
 	s.Helper()
-	script := fmt.Sprintf(format, args...)
-	out, err := s.command(script).CombinedOutput()
-	if err != nil {
-		s.Fatalf("%s: %v\n%s", script, err, out)
-	}
-	return string(out)
+	return s.Sh(format, args...)
+}
+
+func (s *sandbox) mustPrint(code int, text, script string) {
+	s.Helper()
+	s.MustPrint(code, text, script)
+}
+
+func (s *sandbox) untilPrinted(text, script string) {
+	s.Helper()
+	s.UntilPrinted(text, script)
+}
+
+func (s *sandbox) awaitOutput(command, text string) {
+	s.Helper()
+	s.AwaitOutput(command, text)
+}
+
+func (s *sandbox) start(name, format string, args ...any) *process {
+	return &process{s.Background(name, format, args...).Process, s}
+}
+
+func (s *sandbox) expectNoProcesses() {
+	s.Helper()
+	s.ExpectNoProcesses()
+}
+
+func (s *sandbox) startHost(args string) *process {
+	s.Helper()
+	return &process{s.StartHost(args).Process, s}
+}
+
+func (s *sandbox) runBlocks(page, text string) { s.RunBlocks(page, text) }
+
+func (p *process) signal(sig syscall.Signal) {
+	p.s.Helper()
+	p.s.Attach(p.Process).SignalGroup(sig)
+}
+
+func (p *process) expectExit(code int) {
+	p.s.Helper()
+	p.s.Attach(p.Process).ExpectExit(code)
 }
 
 // settle runs an idempotent script with systest.Settle.
@@ -130,75 +108,9 @@ func (s *sandbox) settle(script string) {
 	})
 }
 
-// mustPrint runs a script and checks its exit code and output.
-func (s *sandbox) mustPrint(code int, text, script string) {
-	s.Helper()
-	cmd := s.command(script)
-	out, _ := cmd.CombinedOutput()
-	if got := cmd.ProcessState.ExitCode(); got != code || !strings.Contains(string(out), text) {
-		s.Errorf("%s: exit %d, want %d and %q:\n%s", script, got, code, text, out)
-	}
-}
-
-// untilPrinted repeats a script, which must succeed, until its output contains text.
-func (s *sandbox) untilPrinted(text, script string) {
-	s.Helper()
-	systest.Eventually(s, func() error {
-		if out := s.sh("%s", script); !strings.Contains(out, text) {
-			return fmt.Errorf("%s does not print %q:\n%s", script, text, out)
-		}
-		return nil
-	})
-}
-
-// awaitOutput is untilPrinted for a command that may fail.
-func (s *sandbox) awaitOutput(command, text string) {
-	s.Helper()
-	s.untilPrinted(text, command+" || true")
-}
-
 type process struct {
 	*systest.Process
 	s *sandbox
-}
-
-// start runs a shell command in the background, in its own process group.
-func (s *sandbox) start(name, format string, args ...any) *process {
-	s.processes++ // each log needs a unique name
-	script := fmt.Sprintf("cd '%s'; exec </dev/null ", s.Path()) + fmt.Sprintf(format, args...)
-	return &process{s.Start(fmt.Sprint(s.processes, "-", name), s.env, "bash", "-ec", script), s}
-}
-
-// signal sends to the whole process group, as a terminal does.
-func (p *process) signal(sig syscall.Signal) {
-	p.s.Helper()
-	pid := p.PID()
-	if pid == 0 {
-		p.s.Fatalf("%s has already exited:\n%s", p.Name, p.Output())
-	}
-	p.s.must(syscall.Kill(-pid, sig))
-}
-
-func (p *process) expectExit(code int) {
-	p.s.Helper()
-	if got, output := p.Wait(), p.Output(); got != code {
-		p.s.Fatalf("%s: exit code %d, want %d:\n%s", p.Name, got, code, output)
-	}
-}
-
-// expectNoProcesses waits until no process has the sandbox in its environment. That
-// includes plugins, whose socket directories are in it.
-func (s *sandbox) expectNoProcesses() {
-	s.Helper()
-	systest.Eventually(s, func() error {
-		all, err := filepath.Glob("/proc/[0-9]*")
-		for _, dir := range all {
-			if environ, err := os.ReadFile(dir + "/environ"); err == nil && strings.Contains(string(environ), s.Path()+"/") {
-				return fmt.Errorf("%s is still running", dir)
-			}
-		}
-		return err
-	})
 }
 
 func (s *sandbox) pid(file string) (pid int) {
@@ -207,14 +119,6 @@ func (s *sandbox) pid(file string) (pid int) {
 		return pid > 1
 	})
 	return pid
-}
-
-func (s *sandbox) startHost(args string) *process {
-	s.Helper()
-	p := s.start("host", "dona-host %s", args)
-	p.WaitForOutput("serving")
-	s.sh("dona services")
-	return p
 }
 
 // startMTLSHost makes the operator the default identity and issues id-SERVICE directories.

@@ -68,7 +68,7 @@ func TestCallsStayInTheirZoneAndSurviveItsLoss(t *testing.T) {
 	startZone := func(zone string) {
 		clear(running[zone])
 		for range 2 {
-			name, address := fmt.Sprint(zone, s.processes), s.Address()
+			name, address := fmt.Sprint(zone, s.Started), s.Address()
 			s.Write(name+".conf", "master_process off;\n"+fmt.Sprintf(nginxConfig, name, address))
 			running[zone][name] = s.start(name, "dona register web --variant v1 --zone %s --address %s -- nginx -e stderr -p $PWD -c %s.conf", zone, address, name)
 		}

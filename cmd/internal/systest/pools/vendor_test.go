@@ -1,6 +1,6 @@
 //go:build linux
 
-package cli
+package pools
 
 import (
 	"fmt"
@@ -34,10 +34,10 @@ func TestChecksRespectVendorLimit(t *testing.T) {
 	}
 	s.Write("list", list)
 	args := "list --allow-private --proxy-timeout 1m --check-url http://" + vendor
-	if got := s.sh("dona pool check %s 2>&1 >/dev/null", args); !strings.Contains(got, "48 of 49 proxies passed") || !strings.Contains(got, "(line 2)") {
+	if got := s.Sh("dona pool check %s 2>&1 >/dev/null", args); !strings.Contains(got, "48 of 49 proxies passed") || !strings.Contains(got, "(line 2)") {
 		t.Errorf("dona pool check printed:\n%s", got)
 	}
-	p := s.start("serve", "dona pool serve --listen 127.0.0.1:0 %s", args)
+	p := s.Background("serve", "dona pool serve --listen 127.0.0.1:0 %s", args)
 	p.WaitForOutput("48 available")
 	if denied.Load() > 0 || handshakes.Load() > 0 {
 		t.Fatalf("the vendor denied %d checks and got %d handshakes", denied.Load(), handshakes.Load())
@@ -45,7 +45,7 @@ func TestChecksRespectVendorLimit(t *testing.T) {
 	p.WaitForOutput("about 1.63 a second (141120 a day)")
 	p.WaitForOutput("ready: http://")
 	m := poolReady.FindStringSubmatch(p.Output())
-	s.untilPrinted("(line 2)", "dona pool proxies --host "+m[1]+" --identity "+m[2])
+	s.UntilPrinted("(line 2)", "dona pool proxies --host "+m[1]+" --identity "+m[2])
 }
 
 func TestCheckUserAgent(t *testing.T) {
@@ -57,26 +57,26 @@ func TestCheckUserAgent(t *testing.T) {
 	})
 	s.Write("list", "http://"+s.tinyproxy())
 	args := "list --allow-private --proxy-timeout 1m --check-url http://" + site
-	s.mustPrint(1, "--check-user-agent", "dona pool check "+args)
-	s.mustPrint(2, "--check-user-agent must", "dona pool check "+args+` --check-user-agent $'a\nb'`)
+	s.MustPrint(1, "--check-user-agent", "dona pool check "+args)
+	s.MustPrint(2, "--check-user-agent must", "dona pool check "+args+` --check-user-agent $'a\nb'`)
 	args += " --check-user-agent 'Mozilla/5.0 (X11)'"
-	s.mustPrint(0, "1 of 1 proxies passed", "dona pool check "+args)
-	s.start("serve", "dona pool serve --listen 127.0.0.1:0 %s", args).WaitForOutput("1 available")
+	s.MustPrint(0, "1 of 1 proxies passed", "dona pool check "+args)
+	s.Background("serve", "dona pool serve --listen 127.0.0.1:0 %s", args).WaitForOutput("1 available")
 }
 
 func TestPoolCheckReadsLargeList(t *testing.T) {
 	s := newSandbox(t)
-	s.sh("seq -f 'http://user%%g:pw@%s' 10000 >list; echo http://%s >>list", s.Address(), s.getOnly(hello))
-	s.mustPrint(0, "1 of 10001 proxies passed", "dona pool check list --allow-private --check-url http://"+s.Address())
+	s.Sh("seq -f 'http://user%%g:pw@%s' 10000 >list; echo http://%s >>list", s.Address(), s.getOnly(hello))
+	s.MustPrint(0, "1 of 10001 proxies passed", "dona pool check list --allow-private --check-url http://"+s.Address())
 }
 
 func TestPoolCheckWithFewOpenFiles(t *testing.T) {
 	s := newSandbox(t)
 	for range 5 {
 		vendor := systest.Serve(s, func(http.ResponseWriter, *http.Request) { <-time.After(time.Second / 4) })
-		s.sh("seq -f 'http://user%%g:pw@%s' 16 >>list", vendor)
+		s.Sh("seq -f 'http://user%%g:pw@%s' 16 >>list", vendor)
 	}
-	s.mustPrint(0, "80 of 80 proxies passed", "(ulimit -n 64; dona pool check list --allow-private --proxy-timeout 1m --check-url http://"+s.Address()+")")
+	s.MustPrint(0, "80 of 80 proxies passed", "(ulimit -n 64; dona pool check list --allow-private --proxy-timeout 1m --check-url http://"+s.Address()+")")
 }
 
 func TestPoolMessages(t *testing.T) {
@@ -89,7 +89,7 @@ func TestPoolMessages(t *testing.T) {
 		"echo no address | dona pool check -":                                              "set --template, such as",
 		"curl -s http://" + listen:                                                         "curl -x",
 	} {
-		if got := s.sh("%s 2>&1 || true", command); !strings.Contains(got, want) {
+		if got := s.Sh("%s 2>&1 || true", command); !strings.Contains(got, want) {
 			t.Errorf("%s printed %q, want %q", command, got, want)
 		}
 	}

@@ -1,6 +1,6 @@
 //go:build linux
 
-package cli
+package pools
 
 import (
 	"io"
@@ -21,24 +21,24 @@ func TestPoolGuides(t *testing.T) {
 			loopback := strings.NewReplacer(
 				"https://example.com", "http://"+site,
 				"--check-url ", "--allow-private --check-url ",
-				"serve proxies.txt", "serve proxies.txt --listen 127.0.0.1:3128", // runWalkthrough substitutes a free port
+				"serve proxies.txt", "serve proxies.txt --listen 127.0.0.1:3128", // RunBlocks substitutes a free port
 				"    protocol:", "    allowAddresses: [loopback]\n    check: {probeConfig: {allow: [loopback], basic_target: '"+site+"'}}\n    protocol:",
 				"    onUnavailable:", "    targetPolicy: {allowPrivate: true, allowPorts: [1024-65535]}\n    onUnavailable:",
 				"\ngateway:\n", "\ngateway:\n  upstreams: {allow: [loopback]}\n",
 			)
 			s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
-			s.Write("pool.yaml", loopback.Replace(s.codeBlock("docs/guides/proxy-pools.md", "yaml")))
-			s.runBlocks(name, loopback.Replace(s.page("docs/guides/"+name+".md")))
+			s.Write("pool.yaml", loopback.Replace(s.CodeBlock("docs/guides/proxy-pools.md", "yaml")))
+			s.RunBlocks(name, loopback.Replace(s.Page("docs/guides/"+name+".md")))
 		})
 	}
 }
 
 // vendorProxy starts a proxy and returns its line for a list. Its environment is empty,
-// so that expectNoProcesses does not attribute it to the walkthrough.
+// so that ExpectNoProcesses does not attribute it to the walkthrough.
 func (s *sandbox) vendorProxy() string {
-	port := s.port()
+	port := s.Port()
 	conf := s.Write(port+".conf", "Listen 127.0.0.1\nPort "+port+"\nLogLevel Error\nBasicAuth user secret\n")
-	s.start("vendor"+port, "env -i %s -d -c %s", systest.Tool(s, "tinyproxy"), conf)
+	s.Background("vendor"+port, "env -i %s -d -c %s", systest.Tool(s, "tinyproxy"), conf)
 	systest.Until(s, "tinyproxy", func() bool { status, _ := systest.Get("http://127.0.0.1:" + port); return status != 0 })
 	return "127.0.0.1:" + port + ":user:secret\n"
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package cli
+package pools
 
 import (
 	"encoding/json"
@@ -48,13 +48,13 @@ func TestPoolCheck(t *testing.T) {
 	want := []string{"http://" + plain, "http://user:hunter2@" + strings.TrimSuffix(tiny, ":user:hunter2\n"), "https://" + proxyAddress(secure)}
 	expect := func(script string, want ...string) {
 		t.Helper()
-		if got := strings.Fields(s.sh("%s 2>progress", script)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
-			t.Errorf("%s printed %q, want %q\n%s", script, got, want, s.read("progress"))
+		if got := strings.Fields(s.Sh("%s 2>progress", script)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+			t.Errorf("%s printed %q, want %q\n%s", script, got, want, s.Read("progress"))
 		}
 	}
 	expect(check+" list", want...)
 	for _, text := range []string{"6 accepted, 1 rejected", "layout: ", "1 failed (proxy auth)", "--proxy-auth", "1 failed (refused)", "lacks the expected text", "3 of 6 proxies passed"} {
-		if progress := s.read("progress"); !strings.Contains(progress, text) || strings.Contains(progress, "hunter2") {
+		if progress := s.Read("progress"); !strings.Contains(progress, text) || strings.Contains(progress, "hunter2") {
 			t.Errorf("the progress has a password or lacks %q:\n%s", text, progress)
 		}
 	}
@@ -70,17 +70,17 @@ func TestPoolCheck(t *testing.T) {
 			Latency  *int `json:"latency_ms"`
 		}
 	}
-	s.must(json.Unmarshal([]byte(s.sh("echo %s | %s - --proxy-auth @login --json 2>/dev/null", socks, check)), &result))
+	s.Must(json.Unmarshal([]byte(s.Sh("echo %s | %s - --proxy-auth @login --json 2>/dev/null", socks, check)), &result))
 	if result.Listed != 1 || len(result.Proxies) != 1 || result.Proxies[0].Protocol != "socks5" || result.Proxies[0].Latency == nil {
 		t.Errorf("JSON: %+v", result)
 	}
 
 	// An interrupt keeps what was found.
 	s.Write("hanging", plain+"\n"+systest.Serve(s, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
-	p := s.start("check", "%s hanging --json", check)
+	p := s.Background("check", "%s hanging --json", check)
 	p.WaitForOutput("checked 1 of 2, 1 working")
-	p.signal(syscall.SIGINT)
-	p.expectExit(130)
+	p.SignalGroup(syscall.SIGINT)
+	p.ExpectExit(130)
 	p.WaitForOutput(`"url":"http://` + plain)
 }
 
@@ -119,13 +119,13 @@ func TestPoolServeAdmitsByURL(t *testing.T) {
 	turned.Store(true)
 	p.WaitForOutput("is excluded from routing all: failure (target status)")
 	p.WaitForOutput("3 available, 1 failing, 0 being checked, 1 excluded by --check-url")
-	s.untilPrinted("excluded from routing all", "dona pool proxies")
-	s.untilPrinted("1 excluded from all", "dona pool availability")
+	s.UntilPrinted("excluded from routing all", "dona pool proxies")
+	s.UntilPrinted("1 excluded from all", "dona pool availability")
 	c.expectRotation(3)
 
 	down.Store(true)
 	p.WaitForOutput("the URL fails through every proxy")
-	s.untilPrinted("list: target checks: the URL fails through every proxy", "dona pool availability")
+	s.UntilPrinted("list: target checks: the URL fails through every proxy", "dona pool availability")
 	c.expectRotation(3)
 	if leaked.Load() > 0 {
 		t.Error("a proxy that never passed the URL check was used")
@@ -145,23 +145,23 @@ func TestPoolServeOptions(t *testing.T) {
 	s.Write("list", list)
 	s.Write("ca.pem", ca)
 	_, _, listen, _ := s.servePool(target, "list --proxy-ca ca.pem --retries 0 --strategy peak-ewma --strategy-config '{choices: 3}' --rotate-every 1h")
-	s.untilPrinted(`"owned_proxies":3`, "dona pool workers --json")
+	s.UntilPrinted(`"owned_proxies":3`, "dona pool workers --json")
 	s.poolClient("http://"+listen, target).expectRotation(1)
 
-	s.mustPrint(0, "is disabled", "dona pool disable https://"+addresses[0])
-	s.mustPrint(0, addresses[0], "dona pool proxies --state disabled")
-	s.mustPrint(1, "not found", "dona pool disable socks5://"+addresses[1])
-	s.mustPrint(0, "extraction ", "dona pool extract --upstream list --timeout 5m")
-	s.mustPrint(0, "is enabled", "dona pool enable "+addresses[0])
+	s.MustPrint(0, "is disabled", "dona pool disable https://"+addresses[0])
+	s.MustPrint(0, addresses[0], "dona pool proxies --state disabled")
+	s.MustPrint(1, "not found", "dona pool disable socks5://"+addresses[1])
+	s.MustPrint(0, "extraction ", "dona pool extract --upstream list --timeout 5m")
+	s.MustPrint(0, "is enabled", "dona pool enable "+addresses[0])
 }
 
 func TestProductionScriptRunsOnce(t *testing.T) {
 	s := newSandbox(t)
 	s.Write("list", "127.0.0.1:1")
 	s.Write("pool.yaml", "edited")
-	s.sh("dona pool serve list --print-config >setup.sh; dona-host init host")
-	s.mustPrint(1, "already set up", "sh setup.sh")
-	if s.read("pool.yaml") != "edited" {
+	s.Sh("dona pool serve list --print-config >setup.sh; dona-host init host")
+	s.MustPrint(1, "already set up", "sh setup.sh")
+	if s.Read("pool.yaml") != "edited" {
 		t.Error("a second run replaced the configuration")
 	}
 }

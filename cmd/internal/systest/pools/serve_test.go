@@ -1,6 +1,6 @@
 //go:build linux
 
-package cli
+package pools
 
 import (
 	"fmt"
@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest/shell"
 	"github.com/dodona-project/dodona/internal/systest"
 )
 
@@ -21,9 +22,9 @@ func hello(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "h
 
 // tinyproxy starts a proxy that requires a login, and returns its line for a list.
 func (s *sandbox) tinyproxy() string {
-	port := s.port()
+	port := s.Port()
 	s.Write(port+".conf", "Listen 127.0.0.1\nPort "+port+"\nLogLevel Error\nBasicAuth user hunter2\n")
-	s.start("tinyproxy"+port, "tinyproxy -d -c %s.conf", port)
+	s.Background("tinyproxy"+port, "tinyproxy -d -c %s.conf", port)
 	systest.Until(s, "tinyproxy", func() bool { status, _ := systest.Get("http://127.0.0.1:" + port); return status != 0 })
 	return "127.0.0.1:" + port + ":user:hunter2\n"
 }
@@ -37,7 +38,7 @@ type poolClient struct {
 
 func (s *sandbox) poolClient(gateway, target string) poolClient {
 	u, err := url.Parse(gateway)
-	s.must(err)
+	s.Must(err)
 	client := &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(u)}, Timeout: systest.Patience}
 	s.Cleanup(client.CloseIdleConnections)
 	return poolClient{s, client, target}
@@ -72,11 +73,11 @@ func (c poolClient) expectRotation(n int) (used map[string]bool) {
 var poolReady = regexp.MustCompile(`(?s)--host (\S+) --identity (\S+).*ready: http://(\S+)(?: and socks5h://(\S+))?`)
 
 // servePool starts dona pool serve and points later commands at its host.
-func (s *sandbox) servePool(target, args string) (p *process, identity, listen, socks string) {
-	p = s.start("serve", "dona pool serve --listen 127.0.0.1:0 --allow-private --check-target %s %s", target, args)
+func (s *sandbox) servePool(target, args string) (p *shell.Process, identity, listen, socks string) {
+	p = s.Background("serve", "dona pool serve --listen 127.0.0.1:0 --allow-private --check-target %s %s", target, args)
 	p.WaitForOutput("ready: http://")
 	m := poolReady.FindStringSubmatch(p.Output())
-	s.setenv("DONA_HOST="+m[1], "DONA_IDENTITY="+m[2])
+	s.Export("DONA_HOST="+m[1], "DONA_IDENTITY="+m[2])
 	return p, m[2], m[3], m[4]
 }
 
@@ -84,8 +85,8 @@ func TestPoolServe(t *testing.T) {
 	s := newSandbox(t, "tinyproxy", "curl")
 	target, first := systest.Serve(s, hello), s.tinyproxy()
 	s.Write("my list.txt", first+"127.0.0.1:99999:user:hunter2\n"+s.tinyproxy()+s.tinyproxy())
-	denied := s.start("denied", "dona pool serve 'my list.txt' --listen 127.0.0.1:0")
-	denied.expectExit(1)
+	denied := s.Background("denied", "dona pool serve 'my list.txt' --listen 127.0.0.1:0")
+	denied.ExpectExit(1)
 	denied.WaitForOutput("--allow-private")
 
 	p, identity, listen, socks := s.servePool(target, "'my list.txt' --interval 1s --auth al:pw --sessions --socks-listen 127.0.0.1:0 --access-log -")
@@ -94,7 +95,7 @@ func TestPoolServe(t *testing.T) {
 	c := s.poolClient("http://al:pw@"+listen, target)
 	c.expectRotation(3)
 	for _, proxy := range []string{"http://al:pw@" + listen + " --proxytunnel", "socks5h://al:pw@" + socks} {
-		if got := s.sh("curl -fsS -x %s http://%s/", proxy, target); got != "hello" {
+		if got := s.Sh("curl -fsS -x %s http://%s/", proxy, target); got != "hello" {
 			t.Errorf("%s: %q", proxy, got)
 		}
 	}
@@ -105,20 +106,20 @@ func TestPoolServe(t *testing.T) {
 	id := c.get()
 	p.WaitForOutput(`"` + id + `"`) // in the access log
 
-	s.sh("for i in $(seq 20); do ! curl -sp -x http://al:pw@%s http://%s/ || exit 1; done", listen, s.Address()) // a dead target
-	s.sh("dona pool disable %s", id)
+	s.Sh("for i in $(seq 20); do ! curl -sp -x http://al:pw@%s http://%s/ || exit 1; done", listen, s.Address()) // a dead target
+	s.Sh("dona pool disable %s", id)
 	if c.expectRotation(2)[id] {
 		t.Error("the disabled proxy is in use")
 	}
-	s.sh("dona pool enable %s", id)
+	s.Sh("dona pool enable %s", id)
 	c.expectRotation(3)
 	s.Write("next", first)
-	s.sh("mv next 'my list.txt'")
+	s.Sh("mv next 'my list.txt'")
 	p.WaitForOutput("is EXPIRED: no longer listed")
 	c.expectRotation(1)
 
-	p.signal(syscall.SIGINT)
-	p.expectExit(0)
+	p.SignalGroup(syscall.SIGINT)
+	p.ExpectExit(0)
 	if _, err := os.Stat(identity); err == nil {
 		t.Error("the temporary directory remains")
 	}
@@ -135,8 +136,8 @@ func TestPoolServeProductionConfig(t *testing.T) {
 			_, _ = io.WriteString(w, list)
 		}
 	})
-	s.sh("dona pool serve http://%s/ --header 'X-Key: key' --listen %s --auth al:pw --allow-private --check-target %s --ban-status 429 --print-config >setup.sh", vendor, listen, target)
-	p := s.start("setup", "env PROXY_POOL_SECRET_1=key CLIENT_PASSWORD=pw sh setup.sh")
+	s.Sh("dona pool serve http://%s/ --header 'X-Key: key' --listen %s --auth al:pw --allow-private --check-target %s --ban-status 429 --print-config >setup.sh", vendor, listen, target)
+	p := s.Background("setup", "env PROXY_POOL_SECRET_1=key CLIENT_PASSWORD=pw sh setup.sh")
 	p.WaitForOutput("msg=listening")
 	s.poolClient("http://al:pw@"+listen, target).expectRotation(2)
 }
@@ -149,13 +150,13 @@ upstreams:
   - {name: vendor, shared: true, protocol: http, source: {type: file, path: list, interval: 1s},
      allowAddresses: [loopback], check: {probeConfig: {allow: [loopback], basic_target: "`+target+`"}}}
 routings: [{name: all, upstreams: [{name: vendor}], targetPolicy: {allowPrivate: true, allowPorts: [1024-65535]}}]`)
-	s.startHost("--dev --pool-lists-dir .")
+	s.StartHost("--dev --pool-lists-dir .")
 	for _, command := range []string{"config publish pool.yaml", "availability"} {
-		s.awaitOutput("dona pool "+command+" 2>/dev/null", "vendor: the list cannot be opened")
+		s.AwaitOutput("dona pool "+command+" 2>/dev/null", "vendor: the list cannot be opened")
 	}
 	gateways := map[string]string{s.Address(): s.Address(), s.Address(): s.Address()}
 	for listen, admin := range gateways {
-		s.start(listen, "proxy-gateway -dev -control-plane %s -listen %s -admin-listen %s", s.host, listen, admin).WaitForOutput("msg=listening")
+		s.Background(listen, "proxy-gateway -dev -control-plane %s -listen %s -admin-listen %s", s.Host, listen, admin).WaitForOutput("msg=listening")
 		if status, body := systest.Get("http://" + admin + "/readyz"); status != 503 {
 			t.Errorf("readiness without a proxy: %d %s", status, body)
 		}
@@ -229,9 +230,9 @@ func TestPoolServeHeals(t *testing.T) {
 			if name != "429" {
 				p.WaitForOutput("is AVAILABLE")
 			}
-			p.signal(syscall.SIGTERM)
-			p.expectExit(0)
-			s.expectNoProcesses()
+			p.SignalGroup(syscall.SIGTERM)
+			p.ExpectExit(0)
+			s.ExpectNoProcesses()
 		})
 	}
 }

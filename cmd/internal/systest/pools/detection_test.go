@@ -1,6 +1,6 @@
 //go:build linux
 
-package cli
+package pools
 
 import (
 	"fmt"
@@ -42,10 +42,10 @@ socks pass { from: 127.0.0.0/8 to: 127.0.0.0/8 proxyprotocol: socks_v4 }
 
 // startRealProxy runs one of realProxies and returns its address.
 func (s *sandbox) startRealProxy(command, config string) string {
-	port := s.port()
+	port := s.Port()
 	address := "127.0.0.1:" + port
 	s.Write(port+".conf", strings.ReplaceAll(config, "PORT", port))
-	p := s.start("proxy"+port, "%s", strings.ReplaceAll(command, "PORT", port))
+	p := s.Background("proxy"+port, "%s", strings.ReplaceAll(command, "PORT", port))
 	s.Cleanup(func() { p.Stop(systest.Patience) }) // Squid removes its shared memory
 	systest.Until(s, command, func() bool {
 		conn, err := net.Dial("tcp", address)
@@ -77,11 +77,11 @@ func TestPoolServeDetectsRealProxies(t *testing.T) {
 	p, _, listen, _ := s.servePool(target, "list --interval 1s")
 	p.WaitForOutput("layout: host:port and ignored notes")
 	for _, url := range want {
-		s.awaitOutput("dona pool proxies --state available", url)
+		s.AwaitOutput("dona pool proxies --state available", url)
 	}
 	c := s.poolClient("http://"+listen, target)
 	c.expectRotation(len(want))
-	if got := s.sh("for i in $(seq 8); do curl -fsS -p -x http://%s http://%s/; done", listen, target); got != strings.Repeat("hello", 8) {
+	if got := s.Sh("for i in $(seq 8); do curl -fsS -p -x http://%s http://%s/; done", listen, target); got != strings.Repeat("hello", 8) {
 		t.Errorf("tunnels returned %q", got)
 	}
 
@@ -90,9 +90,9 @@ func TestPoolServeDetectsRealProxies(t *testing.T) {
 	for i := range 100 {
 		path := fmt.Sprint(map[bool]string{false: "/", true: "/drop"}[i%5 == 4], i)
 		resp, err := c.client.Post("http://"+target+path, "text/plain", strings.NewReader("x"))
-		s.must(err)
+		s.Must(err)
 		body, _ := io.ReadAll(resp.Body)
-		s.must(resp.Body.Close())
+		s.Must(resp.Body.Close())
 		if string(body) == "hello" {
 			used[resp.Header.Get("Dodona-Proxy-Id")] = true
 		}

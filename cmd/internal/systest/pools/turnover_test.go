@@ -1,6 +1,6 @@
 //go:build linux
 
-package cli
+package pools
 
 import (
 	"flag"
@@ -49,12 +49,12 @@ func TestListTurnover(t *testing.T) {
 			relay.Impair(systest.Impairment{}, systest.Impairment{Delay: time.Second / 2})
 			list = append(list, realProxies[i].scheme+"://"+relay.Address)
 		}
-		s.must(os.Rename(s.Write("next", strings.Join(list, "\n")), s.Path("list")))
+		s.Must(os.Rename(s.Write("next", strings.Join(list, "\n")), s.Path("list")))
 		s.Write("pool.yaml", "cluster: {id: default}\nupstreams:\n"+strings.Replace(upstreams, "LIST", strings.Join(list, ", "), 1)+"routings:\n"+routings)
-		s.awaitOutput("dona pool config publish pool.yaml", "revision")
+		s.AwaitOutput("dona pool config publish pool.yaml", "revision")
 		systest.Until(s, "the new list", func() bool {
 			listed := 0
-			for line := range strings.Lines(s.sh("dona pool proxies --state available")) {
+			for line := range strings.Lines(s.Sh("dona pool proxies --state available")) {
 				if cells := strings.Fields(line); slices.Contains(list, cells[2]) {
 					listed++
 				} else if cells[1] != "accumulate" && cells[1] != "UPSTREAM" {
@@ -64,12 +64,12 @@ func TestListTurnover(t *testing.T) {
 			return listed == len(targets)*len(list)
 		})
 	}
-	s.startHost("--dev --pool-lists-dir .")
+	s.StartHost("--dev --pool-lists-dir .")
 	gateways := []string{s.Address(), s.Address()}
 	s.Write("empty.yaml", "cluster: {id: default}\nupstreams: []\nroutings: []")
-	s.awaitOutput("dona pool config publish empty.yaml", "revision")
+	s.AwaitOutput("dona pool config publish empty.yaml", "revision")
 	for _, listen := range gateways {
-		s.start(listen, "proxy-gateway -dev -control-plane %s -listen %s", s.host, listen).WaitForOutput("msg=listening")
+		s.Background(listen, "proxy-gateway -dev -control-plane %s -listen %s", s.Host, listen).WaitForOutput("msg=listening")
 	}
 	replace()
 
@@ -127,16 +127,16 @@ func TestStickyClientLeavesFrozenProxy(t *testing.T) {
 	relays := []*systest.Relay{s.Relay(tiny), s.Relay(tiny)}
 	s.Write("list", "http://"+relays[0].Address+"\nhttp://"+relays[1].Address)
 	p, _, listen, _ := s.servePool(target, "list --rotate-every 1h")
-	s.untilPrinted(`"owned_proxies":2`, "dona pool workers --json")
+	s.UntilPrinted(`"owned_proxies":2`, "dona pool workers --json")
 	for id := range s.poolClient("http://"+listen, target).expectRotation(1) {
 		for _, relay := range relays {
-			if strings.Contains(s.sh("dona pool proxies | grep %s", id), relay.Address+" ") {
+			if strings.Contains(s.Sh("dona pool proxies | grep %s", id), relay.Address+" ") {
 				relay.Impair(systest.Impairment{Drop: true}, systest.Impairment{})
 			}
 		}
 	}
 	// The client gives up long before the gateway's handshake timeout.
-	for request := 1; s.sh("curl -s -m 2 -p -x %s http://%s/ || true", listen, target) != "hello"; request++ {
+	for request := 1; s.Sh("curl -s -m 2 -p -x %s http://%s/ || true", listen, target) != "hello"; request++ {
 		if request == 8 { // 3 is enough unless the machine stalls
 			t.Fatalf("%d requests failed:\n%s", request, p.Output())
 		}
