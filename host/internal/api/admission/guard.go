@@ -19,14 +19,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/api/rpcstatus"
 	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -119,14 +117,11 @@ func (g *Guard) Reject(method string, err error) error {
 	return err
 }
 
-var errWaitingForStore = rpcstatus.Error(codes.Unavailable, reason.StoreUnavailable,
-	"this host is waiting for its store (see its log or status); try another host or retry later")
-
 func (g *Guard) admit(ctx context.Context, c Client, method string, rule *Rule, stream bool, req any) error {
 	if rule.DevOnly && !g.opts.Dev || !rule.Allowed {
 		return status.Error(codes.PermissionDenied, "this identity may not call this method")
 	}
-	if g.opts.WaitingForStore && needsStore(method) {
+	if g.opts.WaitingForStore && !worksWithoutStore[method] {
 		return errWaitingForStore
 	}
 	if sendsConfig(method) && g.opts.Monitor.Held() {
@@ -146,18 +141,6 @@ func (g *Guard) admit(ctx context.Context, c Client, method string, rule *Rule, 
 		return rateLimitError(*rule, wait)
 	}
 	return nil
-}
-
-// needsStore reports whether a method is unavailable while the host waits for its store.
-func needsStore(method string) bool {
-	for _, service := range []grpc.ServiceDesc{donav1.ControlPlane_ServiceDesc, donav1.Access_ServiceDesc, controlplanev1.CheckerControlPlane_ServiceDesc,
-		controlplanev1.WorkerControlPlane_ServiceDesc, controlplanev1.PoolAdmin_ServiceDesc, donav1.Insights_ServiceDesc, donav1.Declarative_ServiceDesc,
-		donav1.EndpointSync_ServiceDesc, donav1.Flags_ServiceDesc} {
-		if strings.HasPrefix(method, "/"+service.ServiceName+"/") {
-			return true
-		}
-	}
-	return method == ADSMethod || method == LRSMethod || method == OFREPMethod
 }
 
 // credentialInvalid reports whether a stream was cancelled because its credential became invalid.

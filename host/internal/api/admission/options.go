@@ -29,7 +29,7 @@ type Options struct {
 	Tokens         *access.Tokens // verifies API tokens
 
 	Policy          func(method string, c *authz.Caller) Rule // must deny unknown methods
-	WaitingForStore bool                                      // reject the methods that need the store
+	WaitingForStore bool                                      // reject every method that is not in worksWithoutStore
 	Monitor         *cluster.Monitor
 	Environment     string
 	Published       Environment
