@@ -208,13 +208,21 @@ cover: tools ## report test coverage by package
 # errcheck applies to the lines that were added or changed after this commit.
 ERRCHECK_SINCE := 97fc0726270bc3f5eb94086b25cf68e7b26ab569
 
+# lint-conditions applies to the lines that were added or changed after this commit.
+CONDITIONS_SINCE := 9ab8ac8a73581b1d6e481f3c5205b37ef8f54cbc
+
+.PHONY: lint-conditions
+lint-conditions: ## check changed Go lines for long conditions and untested side effects in headers
+	$(GO) -C .ci/tools run ./conditions '$(CURDIR)' $(CONDITIONS_SINCE)
+
 .PHONY: lint
-lint: api-check ## run gofmt, go vet, the linters in .golangci.yml, errcheck, flake8 and mypy
+lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linters in .golangci.yml, errcheck, flake8 and mypy
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*')
 	$(GO) -C examples/bench vet ./...
+	$(GO) -C .ci/tools test ./conditions
 	lint=$$($(TOOL) -n golangci-lint); for module in . cmd/dona-kube .ci/dist; do \
 	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \
 	done
