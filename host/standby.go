@@ -107,7 +107,7 @@ func (h *Host) storeAlarms() (lines []string) {
 	case strings.HasPrefix(state, replication.State):
 		lines = []string{"the store has too few replicas: rollbacks and kill switches apply but are not replicated, and other changes are rejected; start the missing Redis nodes"}
 	}
-	return append(lines, h.store.SpaceAlarms()...)
+	return append(lines, h.store.Alarms()...)
 }
 
 // standby serves the APIs that need no store until the store is usable. An operator can

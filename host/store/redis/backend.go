@@ -29,6 +29,7 @@ type backend struct {
 	finder  finder
 	engine  *store.Engine
 	clock   *clock
+	losses  *lossDetector
 	calls   chan struct{} // one for each call under way
 	seq     atomic.Uint64 // number of the newest commit
 
@@ -116,7 +117,7 @@ func (b *backend) up(l *link, s *server, sub *redis.PubSub) {
 	b.broadcast()
 	b.mu.Unlock()
 	b.loops.Go(func() { b.listen(l, sub) })
-	if b.o.Replicas > 0 {
+	if b.o.confirmsWrites() {
 		b.loops.Go(func() { b.confirm(l) })
 	}
 	b.log.Info("the store is available", "server", l.addr, "run_id", l.runID, "generation", s.found.Generation, "revision", s.found.Revision, "durability", b.Info().Durability)
@@ -241,10 +242,15 @@ func (b *backend) Close() error {
 	defer b.looking.Unlock()
 	defer b.memory.close()
 	defer b.finder.close()
-	if err := b.memory.save(b.seenNow()); err != nil {
+	if err := b.saveCheckpoint(); err != nil {
 		return fmt.Errorf("store: save the Redis checkpoint: %w", err)
 	}
 	return nil
+}
+
+// saveCheckpoint persists what the host needs to detect data loss. The caller holds looking.
+func (b *backend) saveCheckpoint() error {
+	return errors.Join(b.memory.save(b.seenNow()), b.losses.save())
 }
 
 func (b *backend) poke() {

@@ -11,9 +11,6 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// errLost is the end of a hard write that a fail-over took back.
-var errLost = fmt.Errorf("%w: the unconfirmed write was lost in a failover and had no effect; try again", store.ErrUnavailable)
-
 // commit is one union on its way.
 type commit struct {
 	b        *backend
@@ -176,15 +173,16 @@ func (c *commit) done(l *link, base uint64, r reply) *store.Outcome {
 	for _, tx := range c.u.Txs {
 		hard = hard || tx.Hard
 	}
-	if b.o.Replicas == 0 || !hard && (!c.u.Hard || r.hard <= max(r.confirmed, l.confirmed.Load())) {
+	readUnconfirmed := c.u.Hard && r.hard > max(r.confirmed, l.confirmed.Load())
+	if !b.o.confirmsWrites() || !hard && !readUnconfirmed {
 		return out
 	}
-	round := l.rounds.join()
-	seq := c.seq
-	if !hard {
-		seq = 0
+	revision := r.hard
+	if hard {
+		revision = base + uint64(len(c.u.Txs))
 	}
-	out.Durable = func(ctx context.Context) error { return b.durable(ctx, l, round, seq) }
+	round := l.rounds.join()
+	out.Durable = func(ctx context.Context) error { return b.durable(ctx, l, round, revision) }
 	return out
 }
 
@@ -192,7 +190,7 @@ func (c *commit) done(l *link, base uint64, r reply) *store.Outcome {
 func (c *commit) fill(l *link) {
 	c.args[0] = l.boxed
 	flags := uint32(0)
-	for i, on := range []bool{c.u.Exact, c.b.o.Replicas == 0, c.u.Conflicts >= 2, c.b.heard.Load(), c.u.Reserve} {
+	for i, on := range []bool{c.u.Exact, !c.b.o.confirmsWrites(), c.u.Conflicts >= 2, c.b.heard.Load(), c.u.Reserve} {
 		if on {
 			flags |= 1 << i
 		}

@@ -63,6 +63,10 @@ func (r *rounds) wanted() bool {
 	return r.next.wanted
 }
 
+// confirmsWrites reports whether durable writes wait for a round. With Sentinels they do even if
+// no replica is required, because the round also checks that the server is still the master.
+func (o *Options) confirmsWrites() bool { return o.Replicas > 0 || o.Target.Kind == Sentinel }
+
 // confirm makes the rounds of l until it is given up.
 func (b *backend) confirm(l *link) {
 	for {
@@ -95,7 +99,9 @@ func (b *backend) confirmOnce(l *link) error {
 			} else {
 				mark = markScript.EvalSha(ctx, pipe, []string{b.keys.meta}, args...)
 			}
-			wait = pipe.Do(ctx, "WAIT", b.o.Replicas, millis)
+			if b.o.Replicas > 0 {
+				wait = pipe.Do(ctx, "WAIT", b.o.Replicas, millis)
+			}
 			_, err := pipe.Exec(ctx)
 			if redis.HasErrorPrefix(mark.Err(), "NOSCRIPT") {
 				continue // without a marker the WAIT says nothing
@@ -103,7 +109,8 @@ func (b *backend) confirmOnce(l *link) error {
 			if err != nil {
 				return err
 			}
-			if r, err = parseReply(mark.Result()); err != nil {
+			r, err = parseReply(mark.Result())
+			if err != nil || wait == nil {
 				return err
 			}
 			n, err = wait.Int64()
@@ -117,6 +124,11 @@ func (b *backend) confirmOnce(l *link) error {
 	}
 	if err := b.heed(l, before, r, r.revision); err != nil {
 		return err
+	}
+	if n < max(int64(b.o.Replicas), l.candidates.Load(), 1) {
+		if err := b.checkMaster(l); err != nil {
+			return err
+		}
 	}
 	if n < int64(b.o.Replicas) {
 		b.poke()
@@ -166,47 +178,27 @@ func (l *link) wait(ctx context.Context, r *round, within time.Duration) error {
 	}
 }
 
-// durable waits until the hard write that was number seq of this process is
-// confirmed; seq 0: what it has read.
-func (b *backend) durable(ctx context.Context, l *link, r *round, seq uint64) error {
+// durable waits until a revision that was written or read through origin is confirmed.
+func (b *backend) durable(ctx context.Context, origin *link, r *round, revision uint64) error {
 	deadline := time.Now().Add(b.patience())
-	for {
-		err := l.wait(ctx, r, time.Until(deadline))
-		if err == nil || err == ctx.Err() { //nolint:errorlint // the engine compares it
+	for l := origin; ; r = l.rounds.join() {
+		cause := l.wait(ctx, r, time.Until(deadline))
+		if cause == nil || cause == ctx.Err() { //nolint:errorlint // the engine compares it
+			return cause
+		}
+		if errors.Is(cause, errShort) || !time.Now().Before(deadline) {
+			return unconfirmed(cause)
+		}
+		var err error
+		l, err = b.follow(ctx, origin, revision, deadline)
+		if errors.Is(err, errLost) {
 			return err
 		}
-		unknown := fmt.Errorf("%w: the write reached the master but is not confirmed: %w; it is safe to retry the same request", store.ErrUnknown, err)
-		if errors.Is(err, errShort) || !time.Now().Before(deadline) {
-			return unknown
+		if err == nil {
+			err = b.pause(ctx, time.Millisecond)
 		}
-		switch l, err = b.follow(ctx, seq, deadline); {
-		case errors.Is(err, errLost):
-			return err
-		case err != nil:
-			return unknown
-		}
-		r = l.rounds.join()
-	}
-}
-
-// follow returns a link to a server that has the commit seq of this process.
-// Commits reach a replica in their order, so it has come along if it or a later
-// one has.
-func (b *backend) follow(ctx context.Context, seq uint64, deadline time.Time) (*link, error) {
-	for {
-		l, err := b.await(ctx, deadline)
-		if err != nil || seq == 0 {
-			return l, err
-		}
-		applied, _, _, err := b.applied(ctx, l, seq)
-		switch {
-		case err == nil && applied < seq:
-			return nil, errLost
-		case err == nil || !time.Now().Before(deadline):
-			return l, err
-		}
-		if err := b.pause(ctx, time.Millisecond); err != nil {
-			return nil, err
+		if err != nil {
+			return unconfirmed(cause)
 		}
 	}
 }

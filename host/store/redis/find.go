@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strconv"
 	"sync"
 	"time"
 
@@ -32,7 +31,7 @@ type finder interface {
 func newFinder(o *Options) finder {
 	switch o.Target.Kind {
 	case Sentinel:
-		return &sentinels{peers{o: o}}
+		return newSentinels(o)
 	case Cluster:
 		return &nodes{peers: peers{o: o}}
 	}
@@ -116,66 +115,6 @@ func (o *Options) clientOptions(addr, user, secretKey, secretFile string) (*redi
 type dialError struct{ error }
 
 func (e *dialError) Unwrap() error { return e.error }
-
-// sentinels asks all Sentinels and believes the one with the newest
-// configuration: after a partition some still name the old master.
-type sentinels struct{ peers }
-
-func (s *sentinels) find(ctx context.Context) (place, error) {
-	type answer struct {
-		place
-		epoch int64
-		err   error
-	}
-	ctx, cancel := context.WithTimeout(ctx, s.o.CallTimeout)
-	defer cancel()
-	answers := make([]answer, len(s.o.Target.Addrs))
-	var wg sync.WaitGroup
-	for i, addr := range s.o.Target.Addrs {
-		wg.Go(func() {
-			a := &answers[i]
-			client, err := s.client(addr, s.o.Target.SentinelUser, "store.redis.sentinel_password_file", s.o.Target.SentinelPasswordFile)
-			if err != nil {
-				a.err = err
-				return
-			}
-			cmd := redis.NewMapStringStringCmd(ctx, "SENTINEL", "MASTER", s.o.Target.Master)
-			_ = client.Process(ctx, cmd)
-			master, err := cmd.Result()
-			if err != nil {
-				a.err = fmt.Errorf("sentinel %s: %w", addr, explainSentinel(err))
-				return
-			}
-			a.addr = net.JoinHostPort(master["ip"], master["port"])
-			a.epoch, _ = strconv.ParseInt(master["config-epoch"], 10, 64)
-			if a.replicas, err = strconv.Atoi(master["num-slaves"]); err != nil {
-				a.replicas = -1
-			}
-		})
-	}
-	wg.Wait()
-	best := answer{epoch: -1}
-	var errs []error
-	for _, a := range answers {
-		if a.err != nil {
-			errs = append(errs, a.err)
-		} else if a.epoch > best.epoch {
-			best = a
-		}
-	}
-	if best.epoch < 0 {
-		return place{}, fmt.Errorf("%w: no Sentinel returned an address for master %s: %w", store.ErrUnavailable, s.o.Target.Master, errors.Join(errs...))
-	}
-	return best.place, nil
-}
-
-// explainSentinel is explain with the settings that apply to Sentinels.
-func explainSentinel(err error) error {
-	if f, _ := faultOf(err); f.prefix == "NOAUTH" || f.prefix == "WRONGPASS" {
-		return fmt.Errorf("%w: the Sentinel rejected the login; check store.redis.sentinel_user and store.redis.sentinel_password_file (%w)", store.ErrUnavailable, err)
-	}
-	return explain(err)
-}
 
 // nodes asks the nodes of a Cluster, one after another, who has our slot.
 type nodes struct {

@@ -38,6 +38,7 @@ type link struct {
 	first      uint64
 	adoption   *store.Adoption
 	online     atomic.Int64              // replicas that are connected
+	candidates atomic.Int64              // replicas that a failover could promote
 	shortSince atomic.Pointer[time.Time] // nil while there are enough of them
 	confirmed  atomic.Uint64             // newest hard revision known to be confirmed
 

@@ -73,7 +73,11 @@ func (b *backend) readOnce(ctx context.Context, l *link, q *store.Query, keys []
 	if err != nil {
 		return nil, err
 	}
-	if r.hard > max(r.confirmed, l.confirmed.Load()) && b.o.Replicas > 0 && !l.replicasLost() {
+	switch {
+	case !b.o.confirmsWrites() || r.hard <= max(r.confirmed, l.confirmed.Load()):
+	case l.replicasLost():
+		b.losses.expose(l.id, r.hard)
+	default:
 		round := l.rounds.join()
 		a.Durable = func(ctx context.Context) error { return b.shown(ctx, l, round) }
 	}

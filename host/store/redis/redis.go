@@ -47,7 +47,7 @@ type Options struct {
 
 	// Replicas is how many replicas must have a hard write before it is
 	// acknowledged. It has to be the number of all there are, and the same on all
-	// hosts. 0: hard writes do not wait.
+	// hosts. 0: hard writes do not wait for a replica.
 	Replicas int
 
 	// Dir is where this host remembers what it has seen of the server: its data
@@ -114,7 +114,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	}
 	b := &backend{
 		o: o, log: o.Logger, keys: keysOf(o.Target.Cluster), process: newToken(), memory: file, seen: seen,
-		clock: newClock(), calls: make(chan struct{}, maxCalls),
+		clock: newClock(), losses: openLossDetector(&o), calls: make(chan struct{}, maxCalls),
 		why:     &away{err: fmt.Errorf("%w: not connected yet", store.ErrUnavailable), since: time.Now()},
 		changed: make(chan struct{}), poked: make(chan struct{}, 1), closing: make(chan struct{}),
 	}
@@ -140,6 +140,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 func (s *Store) Adopt(ctx context.Context, actor, reason string) error {
 	return s.backend.adopt(ctx, actor, reason)
 }
+
+// Alarms describes the conditions that need an operator's attention although the store is usable.
+func (s *Store) Alarms() []string { return s.backend.losses.alarms() }
 
 // ErrKnown means that the server holds what this host knows.
 var ErrKnown = errors.New("store: adopt: the server is consistent with this host; there is nothing to adopt")

@@ -36,7 +36,7 @@ func (b *backend) supervise() {
 		if time.Since(saved) >= time.Second {
 			saved = time.Now()
 			b.looking.Lock()
-			if err := b.memory.save(b.seenNow()); err != nil {
+			if err := b.saveCheckpoint(); err != nil {
 				b.log.Error("cannot save the Redis checkpoint", "file", b.memory.name, "error", err)
 			}
 			b.looking.Unlock()
@@ -90,14 +90,15 @@ func (b *backend) probe(ctx context.Context, l *link) error {
 	}
 	p := l.place
 	if b.o.Target.Kind != Standalone {
-		// Where nobody can be asked, the master that is there is kept.
-		if now, err := b.finder.find(ctx); err == nil {
-			if now.addr != l.addr {
-				return fmt.Errorf("%w: the master has moved to %s", store.ErrUnavailable, now.addr)
-			}
-			p = now
+		found, findErr := b.finder.find(ctx)
+		if err := l.replaced(found, findErr); err != nil {
+			return err
+		}
+		if findErr == nil {
+			p = found
 		}
 	}
+	l.candidates.Store(int64(max(p.replicas, s.attached)))
 	durable := b.assess(p, &s)
 	l.setOnline(s.replicas, b.o.Replicas)
 	b.mu.Lock()
@@ -242,6 +243,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 	l.durable = b.assess(p, s)
 	l.kept, l.first, l.adoption = s.found.Kept, s.found.First, s.found.Adoption
 	l.setOnline(s.replicas, b.o.Replicas)
+	l.candidates.Store(int64(max(p.replicas, s.attached)))
 	before := b.seenNow()
 	keys, args := b.ask(&store.Query{})
 	args[0] = l.whose
@@ -271,6 +273,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 	}
 	b.attend(l)
 	b.prune(ctx, l, r.clock)
+	b.losses.check(l, before)
 	b.up(l, s, sub)
 	return nil
 }

@@ -22,6 +22,7 @@ var ErrTooFew = fmt.Errorf("%w", store.ErrUnavailable)
 
 type (
 	optionalKey struct{}
+	fallbackKey struct{}
 	noticeKey   struct{}
 )
 
@@ -38,6 +39,11 @@ func Urgent(ctx context.Context) context.Context {
 // IsOptional reports whether ctx comes from Optional.
 func IsOptional(ctx context.Context) bool { return ctx.Value(optionalKey{}) != nil }
 
+// IsFallback reports whether ctx is that of the best-effort write with which Update replaces a
+// durable one. The store guards such a write against a failover that is already in progress, and
+// raises an alarm if a later one drops it.
+func IsFallback(ctx context.Context) bool { return ctx.Value(fallbackKey{}) != nil }
+
 // Track returns a flag that is set if a write made with the context was not replicated.
 func Track(ctx context.Context) (_ context.Context, unreplicated *atomic.Bool) {
 	unreplicated = new(atomic.Bool)
@@ -50,7 +56,7 @@ func Update(ctx context.Context, st store.Store, fn func(store.Tx) error) error 
 	if !errors.Is(err, ErrTooFew) || !IsOptional(ctx) {
 		return err
 	}
-	err = st.Update(ctx, store.Soft, fn)
+	err = st.Update(context.WithValue(ctx, fallbackKey{}, true), store.Soft, fn)
 	if unreplicated, ok := ctx.Value(noticeKey{}).(*atomic.Bool); ok && err == nil {
 		unreplicated.Store(true)
 	}

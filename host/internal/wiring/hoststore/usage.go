@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/host/store/redis"
 )
 
 // Metrics returns the gauges of the store's space usage.
@@ -24,8 +25,17 @@ func (h *Handle) Metrics() []prometheus.Collector {
 	}
 }
 
-// SpaceAlarms reports a store that is low on space or full.
-func (h *Handle) SpaceAlarms() []string {
+// Alarms reports the problems of a store that is otherwise usable.
+func (h *Handle) Alarms() []string {
+	alarms := h.spaceAlarms()
+	if shared, ok := h.Store.(*redis.Store); ok {
+		alarms = append(alarms, shared.Alarms()...)
+	}
+	return alarms
+}
+
+// spaceAlarms reports a store that is low on space or full.
+func (h *Handle) spaceAlarms() []string {
 	u := h.Store.Info().Usage
 	subject, remedy := "the data directory's volume", "free or add disk space"
 	if h.Shared {
