@@ -12,9 +12,15 @@ import (
 )
 
 // storeAutomaticServices creates one service with dona run and one from a file without a
-// gate. The returned function checks that their next rollouts use the sequential gate.
+// gate. The returned function checks that their next rollouts use the gate that the release
+// gave them.
 func (d *deployment) storeAutomaticServices(released version) (check func()) {
 	services := []string{"created", "applied"}
+	gates := map[string]string{"created": "sequential", "applied": "sequential"}
+	if since040(released) {
+		gates["created"] = "compare"
+	}
+	providers := map[string]string{"sequential": "sequential", "compare": "dona-compare"}
 	run := func(v version, service, variant string) {
 		// The instance only has to listen, and a proxy does.
 		d.start(v.program("dona"), "run", service, "--identity", d.Path(service), "--variant", variant, "--",
@@ -38,15 +44,16 @@ func (d *deployment) storeAutomaticServices(released version) (check func()) {
 			run(current, service, "v2")
 		}
 		for _, service := range services {
+			gate := gates[service]
 			systest.Within(d.t, patience, func() error {
 				rollout := query(d, &donav1.StatusReply{}, "status "+service).GetRollout()
-				sequential := slices.ContainsFunc(rollout.GetAnalysis(), func(r *donav1.AnalysisResult) bool { return r.GetProvider() == "sequential" })
-				if rollout.GetCanaryVariant() != "v2" || !sequential {
-					return fmt.Errorf("%s: want a rollout of v2 with the sequential gate, got %v", service, rollout)
+				hasGate := slices.ContainsFunc(rollout.GetAnalysis(), func(r *donav1.AnalysisResult) bool { return r.GetProvider() == providers[gate] })
+				if rollout.GetCanaryVariant() != "v2" || !hasGate {
+					return fmt.Errorf("%s: want a rollout of v2 with the %s gate, got %v", service, gate, rollout)
 				}
 				return nil
 			})
-			if got := export(service); !strings.Contains(got, "gate: sequential") {
+			if got := export(service); !strings.Contains(got, "gate: "+gate) {
 				d.t.Errorf("the template lost its gate:\n%s", got)
 			}
 		}

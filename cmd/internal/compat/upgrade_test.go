@@ -48,7 +48,7 @@ func testRestoreReleasedBackup(t *testing.T, released version) {
 		d.dona("store check --file backup.db")
 		d.dona("store restore backup.db --data-dir host/data")
 		omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
-		if !before030(released) {
+		if released.name == "0.3.0" {
 			omitted = append(omitted, "cluster-plugins")
 		}
 		for _, name := range omitted {
@@ -71,6 +71,9 @@ func upgrade(d *deployment, released version, stop func()) {
 		d.trustSigningKey()
 		checks = append(checks, d.startWithNewerRecords(released), d.storeFlagHistory(), d.storeClusterPlugin(),
 			d.storeAutomaticServices(released), d.storeStickyCookies(released))
+	}
+	if since040(released) {
+		checks = append(checks, d.storeComparisons(released))
 	}
 	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
 	d.configureService()

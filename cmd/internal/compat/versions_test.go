@@ -16,14 +16,10 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/semver"
 )
 
-// version is a release or the working tree, with the directory that contains its programs.
-type version struct{ name, dir string }
+// version is a release or the working tree, with the directories of its programs and its source.
+type version struct{ name, dir, source string }
 
-var current = cached("current", "current")
-
-func cached(name, dir string) version {
-	return version{name, filepath.Join(os.Getenv("COMPAT_CACHE"), dir, "bin")}
-}
+var current = version{name: "current", dir: os.Getenv("COMPAT_CURRENT"), source: "../../.."}
 
 func (v version) program(name string) string { return filepath.Join(v.dir, name) }
 
@@ -32,7 +28,11 @@ func releases(t *testing.T) (all []version) {
 	t.Helper()
 	for release := range strings.FieldsSeq(os.Getenv("COMPAT_RELEASES")) {
 		name, commit, _ := strings.Cut(release, "=")
-		all = append(all, cached(name, commit))
+		all = append(all, version{
+			name:   name,
+			dir:    filepath.Join(os.Getenv("COMPAT_BUILDS"), commit, "bin"),
+			source: filepath.Join(os.Getenv("COMPAT_SOURCES"), commit),
+		})
 	}
 	if len(all) == 0 {
 		t.Fatal("COMPAT_RELEASES is not set; run make compat")
@@ -48,6 +48,9 @@ func eachRelease(t *testing.T, test func(t *testing.T, released version)) {
 // before030 selects the releases without flag history, long lists, SOCKS4, automatic
 // rollouts, cluster plugins and sticky cookies.
 func before030(v version) bool { return v.name == "0.1.0" || v.name == "0.2.0" }
+
+// since040 selects the releases with the compare gate, replays and dona setup.
+func since040(v version) bool { return !before030(v) && v.name != "0.3.0" }
 
 // eachReleaseIf is eachRelease for the selected releases.
 func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testing.T, released version)) {

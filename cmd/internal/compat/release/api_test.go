@@ -22,12 +22,7 @@ func TestAPI(t *testing.T) {
 	output(t, root, apidiff, "-m", "-w", current, module)
 	for i, r := range all {
 		t.Run(r.version, func(t *testing.T) {
-			released := cached(r.commit, "api")
-			if _, err := os.Stat(released); err != nil {
-				output(t, cached(r.commit, "src"), apidiff, "-m", "-w", released+".partial", module)
-				must(t, os.Rename(released+".partial", released))
-			}
-			report := output(t, root, apidiff, "-m", released, current)
+			report := output(t, root, apidiff, "-m", releasedAPI(t, apidiff, r), current)
 			incompatible, compatible, _ := strings.Cut(strings.TrimPrefix(report, "Incompatible changes:\n"), "Compatible changes:\n")
 			expectListed(t, entries(incompatible), "testdata/api-"+r.version+".txt", "these changes break the Go API of "+r.version)
 			if i == len(all)-1 {
@@ -36,6 +31,22 @@ func TestAPI(t *testing.T) {
 			}
 		})
 	}
+}
+
+// releasedAPI returns the cached file that describes a release's API, and writes it if it is missing.
+func releasedAPI(t *testing.T, apidiff string, r release) string {
+	dir := filepath.Join(os.Getenv("COMPAT_BUILDS"), r.commit)
+	file := filepath.Join(dir, "api")
+	if _, err := os.Stat(file); err == nil {
+		return file
+	}
+	must(t, os.MkdirAll(dir, 0o755))
+	partial, err := os.CreateTemp(dir, "partial-") // another checkout may be writing one too
+	must(t, err)
+	must(t, partial.Close())
+	output(t, r.source(), apidiff, "-m", "-w", partial.Name(), module)
+	must(t, os.Rename(partial.Name(), file))
+	return file
 }
 
 var addedName = regexp.MustCompile(`(?m)^- \./(([^.\s]+)\..+): added$`)

@@ -3,101 +3,150 @@
 package release
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"go.yaml.in/yaml/v3"
 )
 
-const root = "../../../.."
+const (
+	root        = "../../../.."
+	upgradePage = root + "/docs/operations/upgrading.md"
+	changesPage = root + "/docs/operations/changes.md"
 
-// change is a row under a "Changes since" heading of docs/operations/upgrading.md.
-type change struct{ since, text string }
+	// Each heading is followed by a release.
+	actionsHeading = "### From "
+	changesHeading = "## Changes since "
+)
+
+// earlyRows has the number of required actions and of changes for the releases that were followed
+// by breaks. Those lists are closed, so that a new break cannot be filed under an old release.
+var earlyRows = map[string]struct{ actions, changes int }{
+	"0.1.0": {actions: 3, changes: 3},
+	"0.2.0": {actions: 34, changes: 33},
+	"0.3.0": {actions: 26, changes: 52},
+}
 
 var (
 	releaseRow  = regexp.MustCompile("(?m)^\\| ([0-9.]+) \\| `[0-9a-f]{40}` \\|")
 	tableHeader = regexp.MustCompile(`(?m)^\|.*\n\|[-|]+\n`)
+	heading     = regexp.MustCompile(`(?m)^(#+) `)
 )
 
-// parseChanges returns the changes of every release from 0.3.0 on. Earlier ones have no class.
-func parseChanges(page string) (changes []change, err error) {
-	for _, release := range releaseRow.FindAllStringSubmatch(page, -1) {
-		since := release[1]
-		if since == "0.1.0" || since == "0.2.0" {
-			continue
-		}
-		_, section, found := strings.Cut(page, "\n## Changes since "+since+"\n")
-		if !found {
-			return nil, fmt.Errorf("there is no section for the changes since %s", since)
-		}
-		section, _, _ = strings.Cut(section, "\n## ")
-		for line := range strings.Lines(tableHeader.ReplaceAllString(section, "")) {
-			row, isRow := strings.CutPrefix(line, "|")
-			if !isRow {
-				continue
-			}
-			class, text, _ := strings.Cut(row, "|")
-			class = strings.TrimSpace(class)
-			if !slices.Contains([]string{"addition", "correction", "security"}, class) {
-				return nil, fmt.Errorf("the class of a change must be addition, correction or security: %s", line)
-			}
-			changes = append(changes, change{since, text})
-		}
+// releasedVersions returns the releases in the table of the upgrade page, oldest first.
+func releasedVersions(page string) (versions []string) {
+	for _, row := range releaseRow.FindAllStringSubmatch(page, -1) {
+		versions = append(versions, row[1])
 	}
-	return changes, nil
+	return versions
 }
 
-func TestChangesRequireAClass(t *testing.T) {
-	releases := "| 0.3.0 | `" + strings.Repeat("a", 40) + "` |\n"
-	const table = "\n## Changes since 0.3.0\n\n| Class | Change |\n|---|---|\n| addition | A new option |\n"
-	for section, valid := range map[string]bool{
-		table + "| correction | A |\n| security | B |\n": true,
-		table + "\n## Older hosts\n| Subject | A |\n":    true,
-		table + "| break | A removed option |\n":         false,
-		table + "| A removed option | Nothing |\n":       false,
-		"": false,
+// section returns the text under a heading, including its subsections.
+func section(page, title string) (text string, found bool) {
+	_, text, found = strings.Cut(page, "\n"+title+"\n")
+	level := strings.Index(title, " ")
+	for _, match := range heading.FindAllStringSubmatchIndex(text, -1) {
+		if match[3]-match[2] <= level {
+			return text[:match[0]], found
+		}
+	}
+	return text, found
+}
+
+// tableRows returns the cells of each table row, and the lines that are neither rows nor headings.
+func tableRows(text string) (rows [][]string, prose []string) {
+	for line := range strings.Lines(tableHeader.ReplaceAllString(text, "")) {
+		line = strings.TrimSpace(line)
+		switch {
+		case strings.HasPrefix(line, "| "):
+			rows = append(rows, strings.Split(strings.Trim(line, "| "), " | "))
+		case line != "" && !heading.MatchString(line):
+			prose = append(prose, line)
+		}
+	}
+	return rows, prose
+}
+
+// checkPromise returns the entries of both pages that break the compatibility promise.
+func checkPromise(upgrade, changes string) error {
+	var problems []error
+	for _, version := range releasedVersions(upgrade) {
+		actions, hasActions := section(upgrade, actionsHeading+version)
+		changed, hasChanges := section(changes, changesHeading+version)
+		limit, early := earlyRows[version]
+		switch {
+		case !hasActions || !hasChanges:
+			problems = append(problems, fmt.Errorf("the sections %q and %q are required", actionsHeading+version, changesHeading+version))
+		case early:
+			problems = append(problems, checkClosed(actionsHeading+version, actions, limit.actions), checkClosed(changesHeading+version, changed, limit.changes))
+		default:
+			problems = append(problems, checkRows(actions, 3, "security", "optional"), checkRows(changed, 2, "addition", "correction", "security"))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+func checkClosed(title, text string, limit int) error {
+	if rows, _ := tableRows(text); len(rows) > limit {
+		return fmt.Errorf("%q has %d rows instead of %d; list a new change under the last release", title, len(rows), limit)
+	}
+	return nil
+}
+
+// checkRows requires that a section is "None.", or has only table rows that start with one of classes.
+func checkRows(text string, columns int, classes ...string) error {
+	var problems []error
+	rows, prose := tableRows(text)
+	for _, line := range prose {
+		if line != "None." || len(rows) > 0 {
+			problems = append(problems, fmt.Errorf("write this as a table row with a class, or remove it: %s", line))
+		}
+	}
+	for _, row := range rows {
+		if len(row) != columns || !slices.Contains(classes, row[0]) {
+			problems = append(problems, fmt.Errorf("want %d columns and a class in %q; if users must edit what worked, find another way: %q", columns, classes, row))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+func TestNoNewBreaks(t *testing.T) {
+	must(t, checkPromise(read(t, upgradePage), read(t, changesPage)))
+}
+
+func TestBreaksAreDetected(t *testing.T) {
+	const action, change = "| Class | If you | What to do |\n|---|---|---|\n", "| Class | Change |\n|---|---|\n"
+	hash := " | `" + strings.Repeat("a", 40) + "` |\n"
+	for name, c := range map[string]struct {
+		actions, earlyActions, changes string
+		valid                          bool
+	}{
+		"nothing":                  {actions: "None.", changes: "None.", valid: true},
+		"allowed actions":          {actions: action + "| security | A | B |\n| optional | C | D |", valid: true},
+		"allowed changes":          {changes: change + "| addition | A |\n| correction | B |\n| security | C |", valid: true},
+		"early break":              {earlyActions: action + "| break | A | B |", valid: true},
+		"break":                    {changes: change + "| break | A |"},
+		"break in a subsection":    {changes: "### Flags\n\n" + change + "| break | A |"},
+		"change without a class":   {changes: change + "| A |"},
+		"change with an action":    {changes: change + "| correction | A | Edit your script. |"},
+		"action for a break":       {actions: action + "| break | A | B |"},
+		"action for a correction":  {actions: action + "| correction | A | B |"},
+		"action in a subsection":   {actions: "#### Scripts\n\n" + action + "| break | A | B |"},
+		"action outside the table": {actions: "Edit your script."},
+		"action of an old release": {earlyActions: action + strings.Repeat("| break | A | B |\n", earlyRows["0.3.0"].actions+1)},
 	} {
-		if _, err := parseChanges(releases + section); (err == nil) != valid {
-			t.Errorf("%q: got %v, want valid = %t", section, err, valid)
+		upgrade := "\n### From 0.4.0\n\n" + c.actions + "\n\n### From 0.3.0\n\n" + c.earlyActions + "\n\n## Versions\n\n| 0.3.0" + hash + "| 0.4.0" + hash
+		changes := "\n## Changes since 0.4.0\n\n" + c.changes + "\n\n## Changes since 0.3.0\n"
+		if err := checkPromise(upgrade, changes); (err == nil) != c.valid {
+			t.Errorf("%s: got error %v, want valid = %t", name, err, c.valid)
 		}
 	}
-}
-
-// correction is an entry of testdata/corrections.yaml.
-type correction struct{ Change, File, Old, New string }
-
-// TestListedChanges checks the classes on the upgrade page, and that the page lists every
-// correction to the last release's tests.
-func TestListedChanges(t *testing.T) {
-	page := read(t, root+"/docs/operations/upgrading.md")
-	changes, err := parseChanges(page)
-	must(t, err)
-	releases := releaseRow.FindAllStringSubmatch(page, -1)
-	last := releases[len(releases)-1][1]
-	for _, c := range corrections(t) {
-		rows := 0
-		for _, row := range changes {
-			if c.Change != "" && row.since == last && strings.Contains(row.text, c.Change) {
-				rows++
-			}
-		}
-		if rows != 1 {
-			t.Errorf("the correction to %s must quote one of the changes since %s, but %q matches %d", c.File, last, c.Change, rows)
-		}
+	if checkPromise("| 0.4.0"+hash, "") == nil {
+		t.Error("accepted a release without its sections")
 	}
-}
-
-func corrections(t *testing.T) []correction {
-	t.Helper()
-	var file struct{ Corrections []correction }
-	decoder := yaml.NewDecoder(strings.NewReader(read(t, "testdata/corrections.yaml")))
-	decoder.KnownFields(true)
-	must(t, decoder.Decode(&file))
-	return file.Corrections
 }
 
 func read(t *testing.T, name string) string {

@@ -3,12 +3,15 @@
 package release
 
 import (
+	"archive/tar"
 	"cmp"
+	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -28,8 +31,9 @@ const quickTests = "^Test(Scripts|AgainstTheHost|StoreAgainstTheHost|Declarative
 func TestReleasedTests(t *testing.T) {
 	all := releases(t)
 	last := all[len(all)-1]
-	source := cached(last.commit, "src")
-	editTests(t, last, slices.Concat(harnessEdits, corrections(t)))
+	source := last.source()
+	lockSource(t, last)
+	editTests(t, last)
 
 	// The slowest package starts first.
 	run, packages := quickTests, []string{"./cmd/internal/systest/cli", "./cmd/dona/internal/cli"}
@@ -46,30 +50,59 @@ func TestReleasedTests(t *testing.T) {
 	flags := []string{"released-tests", os.Getenv("COMPAT_GCFLAGS"), "-timeout=30m", "-p=3", "-parallel=4", "-run", cmp.Or(os.Getenv("RUN"), run)}
 	// This test calls the release's own CLI in process, and requires that PATH has no dona-host.
 	flags = append(flags, "-skip=^TestEveryCommandAnswersInJSON$")
-	programs := cmp.Or(os.Getenv("SYSTEST_BIN"), cached("current", "bin"))
+	programs := cmp.Or(os.Getenv("SYSTEST_BIN"), os.Getenv("COMPAT_CURRENT"))
 	cmd := exec.CommandContext(t.Context(), root+"/.ci/test", append(flags, packages...)...)
 	cmd.Env = append(os.Environ(), "TEST_MODULE="+source, "SYSTEST_BIN="+programs, "PATH="+programs+":"+os.Getenv("PATH"))
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Run(); err != nil {
-		t.Errorf("the tests of %s fail: %v\nRestore the behavior. If the old result was wrong, add the new one to cmd/internal/compat/release/testdata/corrections.yaml.", last.version, err)
+		t.Errorf("the tests of %s fail: %v\nRestore the behavior. If only the wording of a message changed, add it to cmd/internal/compat/release/testdata/corrections.yaml.", last.version, err)
 	}
 }
 
-// editTests restores the release's cached source, and applies the edits to its tests.
-func editTests(t *testing.T, r release, edits []correction) {
-	source, archive := cached(r.commit, "src"), filepath.Join(t.TempDir(), "source.tar")
-	output(t, root, "git", "archive", "--output", archive, r.commit)
-	output(t, source, "tar", "-xf", archive)
-	for _, edit := range edits {
-		// Commands in the release's manual and its programs must work unchanged.
-		if !strings.HasSuffix(edit.File, "_test.go") && !strings.Contains(edit.File, "/test") {
-			t.Fatalf("a correction may change only tests, not %q", edit.File)
+// lockSource keeps other checkouts from editing the release's tests until t ends.
+func lockSource(t *testing.T, r release) {
+	dir, err := os.Open(r.source())
+	must(t, err)
+	t.Cleanup(func() { must(t, dir.Close()) })
+	must(t, syscall.Flock(int(dir.Fd()), syscall.LOCK_EX))
+}
+
+// editTests makes the cached source equal to the release with this checkout's edits. It writes
+// only the files that differ, because another checkout may be compiling the others.
+func editTests(t *testing.T, r release) {
+	files := releasedFiles(t, r)
+	for _, edit := range harnessEdits {
+		text, err := edit.replace(files[edit.File])
+		must(t, err)
+		files[edit.File] = text
+	}
+	for _, c := range corrections(t) {
+		text, err := c.apply(files[c.File])
+		must(t, err)
+		files[c.File] = text
+	}
+	for name, text := range files {
+		path := filepath.Join(r.source(), name)
+		if read(t, path) != text {
+			must(t, os.WriteFile(path, []byte(text), 0o600))
 		}
-		path := filepath.Join(source, edit.File)
-		text := read(t, path)
-		if n := strings.Count(text, edit.Old); n != 1 {
-			t.Fatalf("%s of %s contains %q %d times, want once", edit.File, r.version, edit.Old, n)
+	}
+}
+
+// releasedFiles returns the contents of a release's regular files by name.
+func releasedFiles(t *testing.T, r release) map[string]string {
+	files := map[string]string{}
+	archive := tar.NewReader(strings.NewReader(output(t, root, "git", "archive", r.commit)))
+	for {
+		header, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return files
 		}
-		must(t, os.WriteFile(path, []byte(strings.Replace(text, edit.Old, edit.New, 1)), 0o600))
+		must(t, err)
+		if header.Typeflag == tar.TypeReg {
+			text, err := io.ReadAll(archive)
+			must(t, err)
+			files[header.Name] = string(text)
+		}
 	}
 }

@@ -25,10 +25,8 @@ func releases(t *testing.T) (all []release) {
 	return all
 }
 
-// cached returns a path in the cache directory of a commit, or of "current".
-func cached(commit, name string) string {
-	return filepath.Join(os.Getenv("COMPAT_CACHE"), commit, name)
-}
+// source returns the directory of the release's source, which all checkouts share.
+func (r release) source() string { return filepath.Join(os.Getenv("COMPAT_SOURCES"), r.commit) }
 
 // output runs a program in dir and returns its standard output.
 func output(t *testing.T, dir, program string, args ...string) string {

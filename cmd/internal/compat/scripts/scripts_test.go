@@ -16,9 +16,9 @@ import (
 )
 
 func TestScripts(t *testing.T) {
-	cache := os.Getenv("COMPAT_CACHE")
+	current := os.Getenv("COMPAT_CURRENT")
 	root, err := filepath.Abs("../../../..")
-	if cache == "" || err != nil {
+	if current == "" || err != nil {
 		t.Fatalf("run this test with .ci/compat: %v", err)
 	}
 	commits := map[string]string{}
@@ -35,13 +35,14 @@ func TestScripts(t *testing.T) {
 		if commits[version] == "" {
 			t.Fatalf("testdata/%s is not named after a release", version)
 		}
-		released := filepath.Join(cache, commits[version])
-		t.Run(version+"-current", func(t *testing.T) { run(t, version, released, filepath.Join(cache, "current"), root) })
-		t.Run(version+"-control", func(t *testing.T) { run(t, version, released, released, filepath.Join(released, "src")) })
+		released := filepath.Join(os.Getenv("COMPAT_BUILDS"), commits[version], "bin")
+		source := filepath.Join(os.Getenv("COMPAT_SOURCES"), commits[version])
+		t.Run(version+"-current", func(t *testing.T) { run(t, version, released, current, root) })
+		t.Run(version+"-control", func(t *testing.T) { run(t, version, released, released, source) })
 	}
 }
 
-// run runs the scripts of a release with the programs in tested/bin, which were built from source.
+// run runs the scripts of a release with the programs in tested, which were built from source.
 func run(t *testing.T, version, released, tested, source string) {
 	t.Parallel()
 	testscript.Run(t, testscript.Params{
@@ -51,8 +52,8 @@ func run(t *testing.T, version, released, tested, source string) {
 		Condition: func(name string) (bool, error) { return name == "current" && tested != released, nil },
 		Setup: func(env *testscript.Env) error {
 			env.Values[testKey{}] = t
-			env.Setenv("PATH", filepath.Join(tested, "bin")+string(os.PathListSeparator)+env.Getenv("PATH"))
-			env.Setenv("RELEASED", filepath.Join(released, "bin"))
+			env.Setenv("PATH", tested+string(os.PathListSeparator)+env.Getenv("PATH"))
+			env.Setenv("RELEASED", released)
 			env.Setenv("SOURCE", source)
 			return nil
 		},
