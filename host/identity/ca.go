@@ -25,6 +25,8 @@ const (
 	caLife = 10 * 365 * 24 * time.Hour
 
 	backdate = svidinfo.Backdate
+	// caBackdate keeps a new CA valid when a clock that was in the wrong time zone is corrected.
+	caBackdate = 24 * time.Hour
 
 	// Margin is how long before its issuer an SVID ends at the latest.
 	Margin = time.Minute
@@ -62,7 +64,7 @@ func newCA(trustDomain string, now time.Time, life time.Duration) (*CA, error) {
 		// Each authority has a name of its own, so that chains are found by name, too.
 		Subject:               pkix.Name{CommonName: "Dodona authority " + hex.EncodeToString(id[:8])},
 		URIs:                  []*url.URL{{Scheme: "spiffe", Host: trustDomain}},
-		NotBefore:             now.Add(-backdate),
+		NotBefore:             now.Add(-caBackdate),
 		NotAfter:              now.Add(life),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true,

@@ -12,8 +12,9 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 )
 
-// RenewExpired renews a certificate that expired at most Options.RenewGrace ago. The
-// caller must have proved possession of its key; the chain is verified here.
+// RenewExpired renews a certificate that expired at most Options.RenewGrace ago, or that
+// becomes valid within that time because the clock was set back. The caller must have proved
+// possession of its key; the chain is verified here.
 func (i *Issuer) RenewExpired(ctx context.Context, chain []*x509.Certificate, req Request) (*SVID, error) {
 	if i.o.RenewGrace <= 0 {
 		return nil, refusal.New(refusal.Denied, "this host does not renew expired certificates, because identity.renew_grace is not set")
@@ -27,6 +28,9 @@ func (i *Issuer) RenewExpired(ctx context.Context, chain []*x509.Certificate, re
 	if now.Before(validAt) {
 		validAt = now
 	}
+	if now.Before(leaf.NotBefore) {
+		validAt = leaf.NotBefore
+	}
 	peer, _, err := x509svid.Verify(chain, x509bundle.FromX509Authorities(domain, i.Bundle()), x509svid.WithTime(validAt))
 	if err != nil {
 		return nil, refusal.New(refusal.Denied, "the certificate was not issued by a current CA of this cluster")
@@ -37,6 +41,9 @@ func (i *Issuer) RenewExpired(ctx context.Context, chain []*x509.Certificate, re
 	}
 	if now.Sub(leaf.NotAfter) > i.o.RenewGrace {
 		return nil, refusal.New(refusal.Denied, "the certificate expired at %s, more than identity.renew_grace (%s) ago", leaf.NotAfter.UTC().Format(time.RFC3339), i.o.RenewGrace)
+	}
+	if leaf.NotBefore.Sub(now) > i.o.RenewGrace {
+		return nil, refusal.New(refusal.Denied, "the certificate is not valid until %s, more than identity.renew_grace (%s) from now", leaf.NotBefore.UTC().Format(time.RFC3339), i.o.RenewGrace)
 	}
 	req.Current = leaf
 	return i.renew(ctx, id, req, "grace")

@@ -2,6 +2,7 @@ package identity_test
 
 import (
 	"crypto/x509"
+	"encoding/pem"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -88,4 +89,36 @@ func TestOverdueAlarm(t *testing.T) {
 	}
 	setClock(time.Hour)
 	testwait.Until(t, "the alarm to clear", func() bool { return len(i.Alarms()) == 0 })
+}
+
+func TestRenewAfterTheClockWentBack(t *testing.T) {
+	o := options(t, memory(t))
+	o.RenewGrace = 24 * time.Hour
+	setClock := withClock(&o)
+	i := open(t, o)
+	for _, c := range []struct {
+		path    string
+		ahead   time.Duration
+		renewed bool
+	}{
+		{"prod/worker/near", 3 * time.Hour, true},
+		{"prod/worker/far", o.RenewGrace + time.Hour, false},
+		{"admin/bob", 3 * time.Hour, false},
+	} {
+		setClock(c.ahead)
+		token, err := i.CreateToken(t.Context(), admin, identity.TokenRequest{Path: c.path})
+		fatal(t, err)
+		first, err := i.WithToken(t.Context(), token.Text, identity.Request{CSR: plain(t)})
+		fatal(t, err)
+		block, _ := pem.Decode(first.Cert)
+		cert, err := x509.ParseCertificate(block.Bytes)
+		fatal(t, err)
+		setClock(0)
+		s, err := i.RenewExpired(t.Context(), []*x509.Certificate{cert}, identity.Request{CSR: plain(t)})
+		if !c.renewed {
+			wantRefusal(t, err, refusal.Denied)
+		} else if err != nil || s.Expires.After(time.Now().Add(o.TTL)) {
+			t.Errorf("%s: %v, %v", c.path, s, err)
+		}
+	}
 }

@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 // An SVID is a certificate with its private key and trust bundle. Do not modify it.
@@ -45,6 +46,12 @@ func (s *SVID) ID() spiffeid.ID { return s.X509.ID }
 func (s *SVID) Expires() time.Time { return s.X509.Certificates[0].NotAfter }
 
 func (s *SVID) expired() bool { return !time.Now().Before(s.Expires()) }
+
+// clockWentBack reports whether the wall clock was set back so far since the SVID was issued
+// that a host with the same clock considers it not yet valid.
+func (s *SVID) clockWentBack() bool {
+	return time.Now().Round(0).Before(s.got.Add(-svidinfo.Backdate))
+}
 
 // source returns a Source that always has this SVID.
 func (s *SVID) source() Source {

@@ -24,7 +24,8 @@ func (c *Config) obtain(ctx context.Context, current *SVID) (*SVID, error) {
 	}
 	next, err := c.renew(ctx, current)
 	revoked := status.Code(err) == codes.Unauthenticated
-	if err == nil || c.Token == nil || !revoked && time.Until(current.Expires()) > lifeOf(current)/10 {
+	usable := !revoked && !current.clockWentBack() && time.Until(current.Expires()) > lifeOf(current)/10
+	if err == nil || c.Token == nil || usable {
 		return next, err
 	}
 	next, failed := c.enroll(ctx, current)
@@ -46,7 +47,10 @@ func (c *Config) renew(ctx context.Context, current *SVID) (*SVID, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout(current))
 	defer cancel()
 	if !current.expired() {
-		return Renew(ctx, c.Hosts, current.source())
+		next, err := Renew(ctx, c.Hosts, current.source())
+		if err == nil || !current.clockWentBack() {
+			return next, err
+		}
 	}
 	config, err := hostTLS(c.CAFile, current)
 	if err != nil {

@@ -219,6 +219,7 @@ func (r *Rotating) meant(s *SVID) error {
 // run renews until ctx ends.
 func (r *Rotating) run(ctx context.Context) {
 	var scheduled *SVID
+	var premature *SVID // the last one whose renewal was brought forward because the clock went back
 	var next, attempted time.Time
 	var wait time.Duration // after a failure
 	for ctx.Err() == nil {
@@ -229,6 +230,9 @@ func (r *Rotating) run(ctx context.Context) {
 			if earliest := attempted.Add(leastWait); next.Before(earliest) { // this machine's clock may be ahead
 				next = earliest
 			}
+		}
+		if s != premature && s.clockWentBack() {
+			premature, next = s, time.Time{}
 		}
 		if until := time.Until(next); until > 0 {
 			select {

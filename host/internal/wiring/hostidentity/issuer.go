@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -89,7 +90,7 @@ func (m *Manager) issueWith(ctx context.Context, st *hoststore.Handle, issuer *i
 	issuer.AdvertiseBootstrap(number)
 	s := m.self
 	if s == nil {
-		s = &selfIssued{domain: m.domain, durability: st.Cluster.StartupDurability(), timeout: min(m.o.Config.SVIDTTL/8, audit.Wait), log: m.o.Logger.Named("identity")}
+		s = &selfIssued{domain: m.domain, durability: st.Cluster.StartupDurability(), timeout: min(m.o.Config.SVIDTTL/8, audit.Wait), log: m.o.Logger.Named("identity"), wall: time.Now}
 	}
 	s.issuer.Store(issuer)
 	s.hasStore.Store(hasStore)

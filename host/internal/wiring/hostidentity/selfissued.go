@@ -26,6 +26,9 @@ const (
 	minRenewRetry = time.Second // doubled after each failed renewal
 	maxRenewRetry = time.Minute
 
+	// clockSlack is how far the clock may go back without a renewal. Certificates are backdated by more.
+	clockSlack = 10 * time.Second
+
 	maxUnrecorded = 10_000
 )
 
@@ -36,9 +39,11 @@ type selfIssued struct {
 	durability store.Durability // of the audit entries
 	timeout    time.Duration    // for the store, before signing without it
 	log        hclog.Logger
+	wall       func() time.Time
 	issuer     atomic.Pointer[identity.Issuer]
 	hasStore   atomic.Bool // false while the issuer is from identity.OpenOffline
 	svid       atomic.Pointer[x509svid.SVID]
+	issuedMS   atomic.Int64 // by the wall clock, just before svid was signed
 
 	mu         sync.Mutex          // held during a renewal
 	unrecorded []*x509.Certificate // signed without the store and not audited yet
@@ -66,6 +71,7 @@ func (s *selfIssued) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	began := s.wall()
 	issued, storeErr := s.issue(ctx, csr)
 	if storeErr != nil {
 		issued, err = s.issuer.Load().OwnOffline(csr)
@@ -77,10 +83,11 @@ func (s *selfIssued) renew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, _, err := x509svid.Verify(svid.Certificates, s); err != nil {
+	if _, _, err := x509svid.Verify(svid.Certificates, s, x509svid.WithTime(s.wall())); err != nil {
 		return err
 	}
 	s.svid.Store(svid)
+	s.issuedMS.Store(began.UnixMilli())
 	if storeErr != nil {
 		leaf := svid.Certificates[0]
 		s.log.Warn("signed the host certificate without the store; it will be audited later", "serial", leaf.SerialNumber.Text(16), "reason", storeErr.Error())
@@ -89,24 +96,39 @@ func (s *selfIssued) renew(ctx context.Context) error {
 	return nil
 }
 
+// due reports whether the SVID is past half of its lifetime, or the clock was set back to
+// before its issuance.
+func (s *selfIssued) due() bool {
+	now, leaf := s.wall(), s.svid.Load().Certificates[0]
+	issued := time.UnixMilli(s.issuedMS.Load())
+	halfway := issued.Add(leaf.NotAfter.Sub(issued) / 2)
+	return !now.Before(halfway) || now.Before(issued.Add(-clockSlack))
+}
+
 // run renews the SVID until ctx ends. If renewals fail, it stays in use until it expires.
+// It polls, because timers do not follow a step of the wall clock or a suspend.
 func (s *selfIssued) run(ctx context.Context) error {
-	for retry := minRenewRetry; ; {
-		leaf := s.svid.Load().Certificates[0]
-		wait := time.Until(leaf.NotAfter) / 2 // half the remaining time, because NotBefore is backdated
-		if retry > minRenewRetry {
-			wait = retry
+	retry := minRenewRetry
+	for wait := s.pollInterval(); backoff.Sleep(ctx, wait) == nil; {
+		var err error
+		if s.due() {
+			err = s.renew(ctx)
 		}
-		if backoff.Sleep(ctx, wait) != nil {
-			return nil //nolint:nilerr // a shutdown is not a failure
-		}
-		if err := s.renew(ctx); err != nil {
-			retry = backoff.Double(retry, minRenewRetry, maxRenewRetry)
-			s.log.Error("cannot renew the host identity; using the current one until it expires", "expires", leaf.NotAfter, "again_in", retry, "error", err)
+		if err == nil {
+			retry, wait = minRenewRetry, s.pollInterval()
 			continue
 		}
-		retry = minRenewRetry
+		retry = backoff.Double(retry, minRenewRetry, maxRenewRetry)
+		wait = retry
+		s.log.Error("cannot renew the host identity; using the current one until it expires", "expires", s.svid.Load().Certificates[0].NotAfter, "again_in", retry, "error", err)
 	}
+	return nil
+}
+
+// pollInterval is a second, or less for a very short lifetime.
+func (s *selfIssued) pollInterval() time.Duration {
+	lifetime := s.svid.Load().Certificates[0].NotAfter.Sub(time.UnixMilli(s.issuedMS.Load()))
+	return min(max(lifetime/20, 50*time.Millisecond), time.Second)
 }
 
 // GetX509SVID returns the newest SVID.

@@ -1,0 +1,25 @@
+package identity_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/sdk/dona/identity"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
+)
+
+func TestSVIDIsReplacedAfterTheClockWentBack(t *testing.T) {
+	for via, want := range map[string]int{"renewal": 1, "token": 2} {
+		h := newFakeHost(t, 24*time.Hour, "/host/h1")
+		h.mu.Lock()
+		h.uses, h.deaf = 2, via == "token"
+		h.mu.Unlock()
+		r := rotating(t, identity.Config{Hosts: h.hosts, Bootstrap: h.first, Token: good})
+		first := valid(t, r)
+		identity.SetClockBack(r, 3*time.Hour)
+		donatest.Until(t, "a new SVID", func() bool { return valid(t, r) != first })
+		if got := h.count(via); got != want {
+			t.Errorf("got %d SVIDs by %s, want %d", got, via, want)
+		}
+	}
+}
