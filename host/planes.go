@@ -25,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins/analysis"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // planes holds what Run needs to start and stop the service and egress planes. Their other
@@ -120,7 +121,16 @@ func (h *Host) wire() error {
 		Alarms:      h.alarms.BySource,
 		Evaluations: &evaluation.Service{Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host},
 	}
-	tracker := callers.NewTracker(st.Store, st.HostID, plane.Exists)
+	tracker := callers.NewTracker(st.Store, st.HostID, callers.Services{
+		Exists: plane.Exists,
+		Serving: func(tx store.ReadTx, name string) ([]*statev1.EndpointState, error) {
+			built, err := plane.Build(tx, name, nil)
+			if err != nil {
+				return nil, err
+			}
+			return callers.ServingEndpoints(tx, plane, built.Config)
+		},
+	})
 	control.Reports.Observe = tracker.Observe
 	h.metrics.MustRegister(tracker)
 

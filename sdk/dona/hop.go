@@ -51,11 +51,23 @@ type hop struct {
 	endpoint     Endpoint // of the last attempt
 	attempts     int
 	triedStandby bool
+	exhausted    bool // the last attempt failed because the caller lacks a resource
 }
 
-// send tries up to maxAttempts endpoints that do not refuse the connection. The third
-// attempt prefers another variant.
+// send forwards the request. One that fails in the caller counts against no endpoint, so it
+// is reported as unroutable.
 func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, error) {
+	h.exhausted = false
+	resp, err := h.tryEndpoints(base, req)
+	if h.exhausted {
+		h.service.client.reporter.Unroutable(h.service.name)
+	}
+	return resp, err
+}
+
+// tryEndpoints tries up to maxAttempts endpoints that do not refuse the connection. The third
+// attempt prefers another variant.
+func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Response, error) {
 	ctx, body := req.Context(), req.Body
 	a := newAttempt(h, req)
 	var err error
@@ -72,6 +84,7 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint
 		h.attempts++
+		h.exhausted = false
 		resp, retry, err := a.send(base, body)
 		if a.refused && refused < maxRefused {
 			refused++
@@ -111,6 +124,9 @@ func (h *hop) pick(ctx context.Context) (pick Pick, err error) {
 	ctx, cancel := context.WithTimeout(ctx, firstSnapshot)
 	defer cancel()
 	if err := h.service.Ready(ctx); err != nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			h.service.client.reporter.Unroutable(h.service.name)
+		}
 		return pick, err
 	}
 	err = h.service.pickInto(ctx, &h.request, &pick, h.visit)

@@ -80,7 +80,8 @@ func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.R
 	unsent := a.connecting.Load() || errors.As(err, &op) && op.Op == "dial"
 	// With TLS, other errors may come from the handshake.
 	a.reached = !unsent && (out.URL.Scheme != "https" || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || strings.Contains(err.Error(), "malformed"))
-	blameless := how == flight.Unreachable && (flight.Exhausted(err) || a.wrongProtocol(err, unsent))
+	a.hop.exhausted = how == flight.Unreachable && flight.Exhausted(err)
+	blameless := a.hop.exhausted || how == flight.Unreachable && a.wrongProtocol(err, unsent)
 	if blameless {
 		a.pick.Cancel() // so that end reports nothing
 	}

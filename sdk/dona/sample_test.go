@@ -171,6 +171,9 @@ func TestExhaustedCallerIsNotTheEndpointsFailure(t *testing.T) {
 				t.Errorf("%v: status %d", errno, status)
 			}
 			n.Expect("v2", want)
+			if got := n.Unroutable(); (got == 1) != (want == "") || got > 1 {
+				t.Errorf("%v: %d requests were reported as unroutable", errno, got)
+			}
 		})
 	}
 }

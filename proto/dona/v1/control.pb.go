@@ -2921,6 +2921,7 @@ type StatsBatch struct {
 	RoutingProblems []*RoutingProblems `protobuf:"bytes,11,rep,name=routing_problems,json=routingProblems,proto3" json:"routing_problems,omitempty"`
 	AcceptsDelay    bool               `protobuf:"varint,12,opt,name=accepts_delay,json=acceptsDelay,proto3" json:"accepts_delay,omitempty"` // the caller follows ReportAck.delay_ms
 	Delayed         bool               `protobuf:"varint,13,opt,name=delayed,proto3" json:"delayed,omitempty"`                               // the batch has only items that were held back for that reason
+	SentUnixMs      int64              `protobuf:"varint,14,opt,name=sent_unix_ms,json=sentUnixMs,proto3" json:"sent_unix_ms,omitempty"`     // the caller's clock when it sent this attempt; 0 = unknown
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3046,11 +3047,18 @@ func (x *StatsBatch) GetDelayed() bool {
 	return false
 }
 
+func (x *StatsBatch) GetSentUnixMs() int64 {
+	if x != nil {
+		return x.SentUnixMs
+	}
+	return 0
+}
+
 // What a caller found out about a service without making a call. Best effort.
 type RoutingProblems struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Unroutable      uint32                 `protobuf:"varint,2,opt,name=unroutable,proto3" json:"unroutable,omitempty"`                                 // requests for which it had no endpoint
+	Unroutable      uint32                 `protobuf:"varint,2,opt,name=unroutable,proto3" json:"unroutable,omitempty"`                                 // requests for which it had no endpoint, no snapshot or no resources to connect
 	ClosedEndpoints []string               `protobuf:"bytes,3,rep,name=closed_endpoints,json=closedEndpoints,proto3" json:"closed_endpoints,omitempty"` // IDs of silent endpoints that refused a connection; at most 256
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -5938,7 +5946,7 @@ type ServiceHealth struct {
 	Alarms        []string               `protobuf:"bytes,4,rep,name=alarms,proto3" json:"alarms,omitempty"`   // this host's, about the service or the store
 	Outage        *Outage                `protobuf:"bytes,5,opt,name=outage,proto3" json:"outage,omitempty"`   // absent if there is none
 	Callers       []*CallerStatus        `protobuf:"bytes,6,rep,name=callers,proto3" json:"callers,omitempty"` // at most 32, of the last hour
-	Errors        []*EndpointError       `protobuf:"bytes,7,rep,name=errors,proto3" json:"errors,omitempty"`   // the latest of each endpoint; at most 32, of the last 5 minutes
+	Errors        []*EndpointError       `protobuf:"bytes,7,rep,name=errors,proto3" json:"errors,omitempty"`   // the latest of each endpoint; at most 32, of the last 5 minutes or the outage
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6030,6 +6038,7 @@ type Outage struct {
 	Requests      uint64                 `protobuf:"varint,3,opt,name=requests,proto3" json:"requests,omitempty"`
 	Failed        uint64                 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Unroutable    uint64                 `protobuf:"varint,5,opt,name=unroutable,proto3" json:"unroutable,omitempty"` // not included in failed
+	Alarm         bool                   `protobuf:"varint,6,opt,name=alarm,proto3" json:"alarm,omitempty"`           // it has lasted long enough to raise an alarm
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6097,6 +6106,13 @@ func (x *Outage) GetUnroutable() uint64 {
 		return x.Unroutable
 	}
 	return 0
+}
+
+func (x *Outage) GetAlarm() bool {
+	if x != nil {
+		return x.Alarm
+	}
+	return false
 }
 
 type CallerStatus struct {
@@ -8250,7 +8266,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vserver_only\x18\x03 \x01(\bR\n" +
-	"serverOnly\"\xb5\x04\n" +
+	"serverOnly\"\xd7\x04\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -8268,7 +8284,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x03(\v2\x10.dona.v1.FlagUseR\bflagUses\x12C\n" +
 	"\x10routing_problems\x18\v \x03(\v2\x18.dona.v1.RoutingProblemsR\x0froutingProblems\x12#\n" +
 	"\raccepts_delay\x18\f \x01(\bR\facceptsDelay\x12\x18\n" +
-	"\adelayed\x18\r \x01(\bR\adelayed\"v\n" +
+	"\adelayed\x18\r \x01(\bR\adelayed\x12 \n" +
+	"\fsent_unix_ms\x18\x0e \x01(\x03R\n" +
+	"sentUnixMs\"v\n" +
 	"\x0fRoutingProblems\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
 	"\n" +
@@ -8647,7 +8665,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06alarms\x18\x04 \x03(\tR\x06alarms\x12'\n" +
 	"\x06outage\x18\x05 \x01(\v2\x0f.dona.v1.OutageR\x06outage\x12/\n" +
 	"\acallers\x18\x06 \x03(\v2\x15.dona.v1.CallerStatusR\acallers\x12.\n" +
-	"\x06errors\x18\a \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\"\x98\x01\n" +
+	"\x06errors\x18\a \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\"\xae\x01\n" +
 	"\x06Outage\x12\x1d\n" +
 	"\n" +
 	"since_unix\x18\x01 \x01(\x03R\tsinceUnix\x12\x1b\n" +
@@ -8656,7 +8674,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x1e\n" +
 	"\n" +
 	"unroutable\x18\x05 \x01(\x04R\n" +
-	"unroutable\"\xd8\x01\n" +
+	"unroutable\x12\x14\n" +
+	"\x05alarm\x18\x06 \x01(\bR\x05alarm\"\xd8\x01\n" +
 	"\fCallerStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x17\n" +

@@ -107,13 +107,15 @@ type ControlPlaneClient interface {
 	//
 	// Items are validated individually. An item is dropped and counted in `dropped` if it
 	// has an invalid field, an unknown service or variant, or a timestamp more than 5 s
-	// ahead of the host's clock or 5 min behind it.
+	// ahead of the host's clock or 5 min behind it. The host first corrects timestamps
+	// for the caller's clock, which it reads from sent_unix_ms. Without that field, it
+	// infers the clock from three consecutive batches of the reporter.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
 	//     invalid; sequence is 0 and the batch contains anything but calls.
 	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     identical.
+	//     identical, except for sent_unix_ms.
 	//   - ABORTED: a higher sequence was already received.
 	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
@@ -766,13 +768,15 @@ type ControlPlaneServer interface {
 	//
 	// Items are validated individually. An item is dropped and counted in `dropped` if it
 	// has an invalid field, an unknown service or variant, or a timestamp more than 5 s
-	// ahead of the host's clock or 5 min behind it.
+	// ahead of the host's clock or 5 min behind it. The host first corrects timestamps
+	// for the caller's clock, which it reads from sent_unix_ms. Without that field, it
+	// infers the clock from three consecutive batches of the reporter.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the batch has more than 4,096 items; reporter_id is missing or
 	//     invalid; sequence is 0 and the batch contains anything but calls.
 	//   - ALREADY_EXISTS: this sequence was sent with different content. A retry must be
-	//     identical.
+	//     identical, except for sent_unix_ms.
 	//   - ABORTED: a higher sequence was already received.
 	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//

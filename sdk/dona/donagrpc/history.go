@@ -13,6 +13,7 @@ type history struct {
 	tried       []string // endpoints on which an attempt failed
 	unreachable []string // variants already charged with having no connection
 	parked      *call    // waiting for its connection
+	unroutable  bool     // already reported as failing in the caller
 }
 
 // histories holds the running RPCs that have a history. gRPC gives a picker no RPC

@@ -121,6 +121,7 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 			c.end(flight.Unreachable, flight.Status{})
 		}
 		if unavailable(err) && p.problem != nil {
+			p.reportExhaustion(ctx, h)
 			// As text: a wrapped status would end calls that wait for readiness.
 			return fmt.Errorf("%w; last connection error: %s", err, p.problem.Error())
 		} else if err != nil {
@@ -128,6 +129,16 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 		}
 		*pick = next
 	}
+}
+
+// reportExhaustion counts an RPC as unroutable, once, if the caller lacks the resources to connect.
+func (p *picker) reportExhaustion(ctx context.Context, h *history) {
+	if h.unroutable || !flight.Exhausted(p.problem) {
+		return
+	}
+	h.unroutable = true
+	p.rpcs.update(ctx, func(kept *history) { kept.unroutable = true })
+	p.calls.Unroutable(p.calls.Service)
 }
 
 // connected returns the pick's connection if it is ready. Otherwise it moves the pick

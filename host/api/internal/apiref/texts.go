@@ -107,7 +107,7 @@ var serviceLimits = []limit{
 	{"routes per rollout", limits.RolloutRoutes},
 	{"plugin configuration", fmt.Sprintf("%d KiB", limits.PluginConfigLen>>10)},
 	{"items per stats batch", limits.StatsItems},
-	{"item timestamp", fmt.Sprintf("at most %s ahead of the host's clock, at most %s behind it", short(limits.ReportAhead), short(limits.ReportBehind))},
+	{"item timestamp", fmt.Sprintf("at most %s ahead of the host's clock, at most %s behind it, after correcting for the caller's clock", short(limits.ReportAhead), short(limits.ReportBehind))},
 	{"calls aggregated into one item", limits.CountPerItem},
 	{"artifacts, releases per service", fmt.Sprintf("%d, %d", limits.ArtifactsPerService, limits.ReleasesPerService)},
 	{"release configuration", fmt.Sprintf("%d KiB of keys and values, keys of at most %d bytes", limits.ReleaseConfigLen>>10, limits.ReleaseConfigKeyLen)},

@@ -19,10 +19,18 @@ import (
 
 // twoHosts runs two trackers on one store, in virtual time.
 func twoHosts(t *testing.T, test func(t *testing.T, a, b *Tracker)) {
+	untried := []*statev1.EndpointState{{Endpoint: &donav1.Endpoint{Id: "untried"}}}
+	twoHostsServing(t, func() []*statev1.EndpointState { return untried }, test)
+}
+
+func twoHostsServing(t *testing.T, serving func() []*statev1.EndpointState, test func(t *testing.T, a, b *Tracker)) {
 	synctest.Test(t, func(t *testing.T) {
 		st := embedded.OpenMemory(embedded.Options{})
-		exists := func(store.ReadTx, string) (bool, error) { return true, nil }
-		a, b := NewTracker(st, "a", exists), NewTracker(st, "b", exists)
+		services := Services{
+			Exists:  func(store.ReadTx, string) (bool, error) { return true, nil },
+			Serving: func(store.ReadTx, string) ([]*statev1.EndpointState, error) { return serving(), nil },
+		}
+		a, b := NewTracker(st, "a", services), NewTracker(st, "b", services)
 		var running sync.WaitGroup
 		running.Go(func() { _ = a.Run(t.Context()) })
 		running.Go(func() { _ = b.Run(t.Context()) })
@@ -140,6 +148,7 @@ func TestCauses(t *testing.T) {
 		{unroutable, released{{Endpoint: endpoint, Failure: "status 503"}}, "", "no healthy instance (10.0.0.1:80: status 503)"},
 		{unroutable, released{{Endpoint: endpoint}}, v2 + `residency{allowed_regions:"eu"}`, "residency policy"},
 		{unreachable, nil, `last_resort{endpoints{endpoint{variant:"v2"} cause:CAUSE_SILENT}}`, "lost contact"},
+		{unroutable, nil, v2, "limits on open files"},
 		{unreachable, nil, v2, "callers cannot connect to v2"},
 		{Report{Service: "web", Abandoned: []*donav1.CallOutcome{{Variant: "v2", LatencyUs: 5e6, Count: 9}}}, nil, v2, "last error: no response"},
 		{calls(0, 5), nil, v1 + v2, "v2 fails requests (last error: 500); check its logs and dependencies; to return to v1"},

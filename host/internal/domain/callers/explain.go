@@ -61,6 +61,9 @@ func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.
 		d.addCause("no instance is registered; start one")
 	}
 	d.explainCallers(weightsVersion)
+	if d.Outage.GetUnroutable() > 0 && len(d.Causes) == 0 {
+		d.addCause("an instance is available, but callers have not reached it; check their logs and their limits on open files, memory and ports")
+	}
 	return d.ServiceHealth, nil
 }
 
@@ -120,10 +123,12 @@ func (d diagnosis) expected(weights *statev1.Weights) (variants []string) {
 
 // running reports whether a variant has a healthy endpoint in an allowed region.
 func (d diagnosis) running(variant string) bool {
+	return slices.ContainsFunc(d.status.Config.Endpoints, func(e *donav1.Endpoint) bool { return e.Variant == variant && d.usable(e) })
+}
+
+func (d diagnosis) usable(e *donav1.Endpoint) bool {
 	regions := d.status.Config.Residency.GetAllowedRegions()
-	return slices.ContainsFunc(d.status.Config.Endpoints, func(e *donav1.Endpoint) bool {
-		return e.Variant == variant && e.LbWeight > 0 && (len(regions) == 0 || slices.Contains(regions, e.Region))
-	})
+	return e.LbWeight > 0 && (len(regions) == 0 || slices.Contains(regions, e.Region))
 }
 
 func (d diagnosis) eligible(variant string) bool {

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	outageIndex = "callers/outages" // by the time of the latest report
+	outageIndex = "callers/outages" // by the time of the latest report; with an alarm, by store.MaxScore
 
 	maxListed  = 32 // callers, and endpoint errors
 	callerTTL  = time.Hour
-	failureTTL = 5 * time.Minute // of errors, and of an outage without further requests
+	failureTTL = 5 * time.Minute // of errors, and of an outage without further requests, unless it has an alarm
 
 	outageRate  = 0.9
 	minFailures = 3
@@ -35,8 +35,12 @@ func load(tx store.ReadTx, service string) (*statev1.CallerLog, error) {
 		return new(statev1.CallerLog), nil
 	}
 	log.Callers = slices.DeleteFunc(log.Callers, func(c *donav1.CallerStatus) bool { return age(c.LastReportUnix) > callerTTL })
-	log.Errors = slices.DeleteFunc(log.Errors, func(e *donav1.EndpointError) bool { return age(e.Unix) > failureTTL })
-	if age(log.Outage.GetLastUnix()) > failureTTL {
+	alarm := log.Outage.GetAlarm()
+	log.Errors = slices.DeleteFunc(log.Errors, func(e *donav1.EndpointError) bool {
+		ofAlarm := alarm && e.Unix >= log.Outage.SinceUnix
+		return !ofAlarm && age(e.Unix) > failureTTL
+	})
+	if !alarm && age(log.Outage.GetLastUnix()) > failureTTL {
 		log.Outage = nil
 	}
 	return log, err
@@ -50,6 +54,9 @@ func save(tx store.Tx, service string, log *statev1.CallerLog) error {
 	}
 	if log.Outage == nil {
 		return tx.IndexDelete(outageIndex, service)
+	}
+	if log.Outage.Alarm {
+		return tx.IndexPut(outageIndex, service, store.MaxScore)
 	}
 	return tx.IndexPut(outageIndex, service, uint64(log.Outage.LastUnix))
 }
@@ -82,6 +89,7 @@ func merge(log, news *statev1.CallerLog) {
 	}
 	if latest := news.Outage; latest != nil {
 		log.Outage = sum(log.Outage, latest)
+		log.Outage.Alarm = deservesAlarm(log.Outage)
 		if 2*bad(latest) < latest.Requests || float64(bad(log.Outage)) < outageRate*float64(log.Outage.Requests) {
 			log.Outage = nil
 		}
@@ -121,6 +129,10 @@ func sum(earlier, later *donav1.Outage) *donav1.Outage {
 }
 
 func bad(o *donav1.Outage) uint64 { return o.GetFailed() + o.GetUnroutable() }
+
+func deservesAlarm(o *donav1.Outage) bool {
+	return bad(o) >= minFailures && o.LastUnix-o.SinceUnix >= int64(alarmAfter.Seconds())
+}
 
 func symptom(o *donav1.Outage) string {
 	if o.Unroutable > o.Failed {

@@ -25,6 +25,8 @@ const (
 	servicesPerTx = 16
 	// hungAfter is the wait after which a call that its caller gave up on counts as failed.
 	hungAfter = time.Second
+	// currentFor is the age up to which a call describes the present. Older ones were buffered.
+	currentFor = time.Minute
 )
 
 // Report is what one batch says about one service.
@@ -37,13 +39,25 @@ type Report struct {
 	Applied    []*donav1.AppliedConfig
 	Unroutable uint32
 	Delay      time.Duration // for which the reporter will now report only problems
+	Arrival    time.Time     // by the clock of the calls' timestamps
+}
+
+func (r *Report) current(call *donav1.CallOutcome) bool {
+	return call.UnixMs >= r.Arrival.Add(-currentFor).UnixMilli()
+}
+
+// Services is what a Tracker reads about services.
+type Services struct {
+	Exists  func(tx store.ReadTx, service string) (bool, error)
+	Serving func(tx store.ReadTx, service string) ([]*statev1.EndpointState, error) // see ServingEndpoints
 }
 
 // A Tracker collects this host's reports in memory, and merges them into the store.
 type Tracker struct {
-	store  store.Store
-	hostID string
-	exists func(tx store.ReadTx, service string) (bool, error)
+	store    store.Store
+	hostID   string
+	services Services
+	downAt   map[string]time.Time // when a service with an alarm last had no endpoint; used only by Run
 
 	mu      sync.Mutex
 	pending map[string]*news
@@ -58,8 +72,8 @@ type news struct {
 }
 
 // NewTracker returns a tracker, which writes nothing until Run.
-func NewTracker(st store.Store, hostID string, exists func(store.ReadTx, string) (bool, error)) *Tracker {
-	return &Tracker{store: st, hostID: hostID, exists: exists, pending: map[string]*news{}, delayed: map[callerKey]delayedCaller{}}
+func NewTracker(st store.Store, hostID string, services Services) *Tracker {
+	return &Tracker{store: st, hostID: hostID, services: services, pending: map[string]*news{}, delayed: map[callerKey]delayedCaller{}}
 }
 
 // Observe adds a report.
@@ -81,12 +95,18 @@ func (t *Tracker) Observe(r Report) {
 	counts := &donav1.Outage{SinceUnix: now, LastUnix: now, Requests: uint64(r.Unroutable), Unroutable: uint64(r.Unroutable)}
 	for _, call := range r.Calls {
 		caller.ConfigVersion = max(caller.ConfigVersion, call.ConfigVersion)
+		if !r.current(call) {
+			continue
+		}
 		if counts.Requests += uint64(max(call.Count, 1)); !call.Success && !r.Ignored {
 			counts.Failed += uint64(max(call.Count, 1))
 			addError(&n.CallerLog, &donav1.EndpointError{EndpointId: call.EndpointId, Variant: call.Variant, Code: call.Code, Unix: now})
 		}
 	}
 	for _, call := range r.Abandoned {
+		if !r.current(call) {
+			continue
+		}
 		if count := uint64(max(call.Count, 1)); call.LatencyUs >= uint64(hungAfter.Microseconds()) && !r.Ignored {
 			counts.Requests, counts.Failed = counts.Requests+count, counts.Failed+count
 			addError(&n.CallerLog, &donav1.EndpointError{EndpointId: call.EndpointId, Variant: call.Variant, Code: "no response", Unix: now})
@@ -105,12 +125,16 @@ func (t *Tracker) Observe(r Report) {
 func (t *Tracker) Run(ctx context.Context) error {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
+	review := time.NewTicker(reviewInterval)
+	defer review.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 			_ = t.flush(ctx) // the store has its own alarm, and callers keep reporting
+		case <-review.C:
+			t.reviewAlarms(ctx)
 		}
 	}
 }
@@ -160,7 +184,7 @@ func (t *Tracker) takeDue(now time.Time) map[string]*statev1.CallerLog {
 }
 
 func (t *Tracker) write(tx store.Tx, service string, news *statev1.CallerLog) error {
-	exists, existsErr := t.exists(tx, service)
+	exists, existsErr := t.services.Exists(tx, service)
 	if errors.Is(existsErr, store.ErrDamaged) {
 		return nil
 	}
@@ -177,9 +201,7 @@ func (t *Tracker) lasting() map[string]*donav1.Outage {
 	t.mu.Lock()
 	outages := maps.Clone(t.outages)
 	t.mu.Unlock()
-	maps.DeleteFunc(outages, func(_ string, o *donav1.Outage) bool {
-		return bad(o) < minFailures || o.LastUnix-o.SinceUnix < int64(alarmAfter.Seconds())
-	})
+	maps.DeleteFunc(outages, func(_ string, o *donav1.Outage) bool { return !deservesAlarm(o) })
 	return outages
 }
 

@@ -47,12 +47,13 @@ type Ingester struct {
 	dropped    *prometheus.CounterVec
 	typeErrors *prometheus.CounterVec
 	schedule   schedule
+	clocks     clocks
 	*queue
 }
 
 // Values of the reason label of dropped items.
 const (
-	dropTime  = "time" // the client's clock is wrong, or its report is late
+	dropTime  = "time" // the report is late, or the client's clock is wrong and not known yet
 	dropOther = "other"
 )
 
@@ -60,7 +61,7 @@ const (
 func New(o Options) *Ingester {
 	dropped := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "dona_report_items_dropped_total",
-		Help: "Report items dropped, by reason: time (timestamp over 5 s ahead of this host or 5 min behind) or other.",
+		Help: "Report items dropped, by reason: time (over 5 min old or 5 s ahead, after correcting for the caller's clock) or other.",
 	}, []string{"reason"})
 	for _, reason := range []string{dropTime, dropOther} {
 		dropped.WithLabelValues(reason)
@@ -74,7 +75,7 @@ func New(o Options) *Ingester {
 	}
 	rollouts, _ := o.Counter.(rolloutCounter)
 	return &Ingester{o: o, rollouts: rollouts, dropped: dropped, typeErrors: typeErrors, queue: newQueue(),
-		schedule: schedule{seed: maphash.MakeSeed(), booked: map[int64]int{}}}
+		schedule: schedule{seed: maphash.MakeSeed(), booked: map[int64]int{}}, clocks: clocks{byReporter: map[string]*clock{}}}
 }
 
 // Reporter identifies the sender of a report.
@@ -129,7 +130,8 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 	if err != nil {
 		return nil, nil, err
 	}
-	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(b, r.o.Wall()),
+	wall := r.o.Wall()
+	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(r.inHostTime(by, b, wall), wall),
 		size: reportOverhead, delayed: b.Delayed, durability: store.Soft, done: make(chan struct{})}
 	if len(b.Audits)+len(b.Exposures) > 0 {
 		one.durability = store.Hard
@@ -163,7 +165,7 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 		ack.DelayMs = uint32((delay + time.Millisecond - 1).Milliseconds())
 	}
 	for _, seen := range one.result.seen {
-		seen.Delay = delay
+		seen.Delay, seen.Arrival = delay, wall
 		r.o.Observe(seen)
 		if r.measured(seen.Service) && (seen.Ignored || one.result.offTime > 0 || r.unattended(seen.Service)) {
 			ack.UnattendedServices = append(ack.UnattendedServices, seen.Service)

@@ -137,6 +137,16 @@ func (n *Network) Batches() []*donav1.StatsBatch {
 	return slices.Clone(n.batches)
 }
 
+// Unroutable returns how many requests the reports so far count as unroutable.
+func (n *Network) Unroutable() (count uint32) {
+	for _, b := range n.Batches() {
+		for _, p := range b.RoutingProblems {
+			count += p.Unroutable
+		}
+	}
+	return count
+}
+
 // Expect checks all finished calls to a variant, as in "abandoned 4s, ok 200 1s".
 func (n *Network) Expect(variant, want string) {
 	n.t.Helper()

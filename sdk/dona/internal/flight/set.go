@@ -46,6 +46,9 @@ type Set struct {
 	Publish func(service string, open []*donav1.OpenCalls)
 	Routes  Routes
 
+	// Unroutable reports a request that failed in the caller, before it reached an endpoint.
+	Unroutable func(service string)
+
 	Protocols Protocols
 
 	mu        sync.Mutex
