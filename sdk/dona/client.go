@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -25,6 +26,8 @@ type Client struct {
 	reporter *report.Reporter
 	reported int // the host that failed the report under way, or hosts.None; owned by the reporter
 
+	success atomic.Pointer[hostSuccess] // nil unless a watch may be waiting for it
+
 	ctx    context.Context // ends when Close begins
 	cancel context.CancelFunc
 	work   sync.WaitGroup
@@ -45,6 +48,7 @@ type host struct {
 	mu      sync.Mutex
 	trusted context.Context // see stay; nil = made when it is asked for
 	doubted context.CancelFunc
+	dialed  time.Time // when a call or a waiting watch last required the connection
 }
 
 // MaxHosts is the maximum number of addresses in a target: 16.
@@ -108,6 +112,7 @@ func (c *Client) Service(serviceName string) *Service {
 	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), fresh: make(chan struct{}), save: make(chan struct{}, 1)}
 	s.changed.Store(&watchStatus{})
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.streamGrace, c.reporter.Open
+	s.calls.Unroutable = c.reporter.Unroutable
 	c.services[serviceName] = s
 	switch err := name.Service(serviceName); {
 	case err != nil:

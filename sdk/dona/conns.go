@@ -68,6 +68,7 @@ func newConn(address string, o *options) (*link.Pool, error) {
 // api returns a host's control plane once it is connected, with less patience when there
 // is another one to ask.
 func (c *Client) api(ctx context.Context, h *host) (donav1.ControlPlaneClient, error) {
+	h.noteDial()
 	switch err := link.Ready(ctx, h.conn.ClientConn, c.another(h)); {
 	case errors.Is(err, link.ErrClosed):
 		return nil, ErrClosed
@@ -90,13 +91,20 @@ func (c *Client) note(h *host, err error) {
 	switch {
 	case err == nil:
 		c.health.Worked(h.place)
-		return
-	case errors.Is(err, link.ErrAway), errors.Is(err, errSilent), errors.Is(err, errBehind), errors.Is(err, errNoStore):
-	case status.Code(err) == codes.Unavailable, status.Code(err) == codes.DeadlineExceeded:
-	default:
-		return
+		c.announceSuccess(h)
+	case hostFailure(err):
+		c.health.Failed(h.place, time.Now())
 	}
-	c.health.Failed(h.place, time.Now())
+}
+
+// hostFailure reports whether an error means that the host is unreachable or cannot serve.
+func hostFailure(err error) bool {
+	for _, failure := range []error{link.ErrAway, errSilent, errBehind, errNoStore} {
+		if errors.Is(err, failure) {
+			return true
+		}
+	}
+	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
 }
 
 var errNoStore = errors.New("the host cannot reach its store, so its configuration may be outdated")
@@ -158,6 +166,7 @@ func (c *Client) sendReport(ctx context.Context, try int, batch *donav1.StatsBat
 		c.note(h, err)
 		return nil, fmt.Errorf("host %s: %w", h.address, err)
 	}
+	batch.SentUnixMs = time.Now().UnixMilli() // after the wait for the connection
 	ack, err := api.ReportStats(ctx, batch)
 	c.note(h, err)
 	if status.Code(err) == codes.DeadlineExceeded {

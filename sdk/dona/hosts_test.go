@@ -436,7 +436,12 @@ func TestReportMovesAsItIs(t *testing.T) {
 		})
 	}
 	donatest.Until(t, "the other host has the report", func() bool { return first(two) != nil })
-	if a, b := first(one), first(two); !proto.Equal(a, b) || a.Sequence == 0 {
+	a, b := proto.CloneOf(first(one)), proto.CloneOf(first(two))
+	if a.SentUnixMs == 0 || b.SentUnixMs < a.SentUnixMs {
+		t.Errorf("the attempts have the times %d and %d", a.SentUnixMs, b.SentUnixMs)
+	}
+	a.SentUnixMs = b.SentUnixMs
+	if !proto.Equal(a, b) || a.Sequence == 0 {
 		t.Errorf("sent %v, then %v", a, b)
 	}
 	if n := look(one, func() int { return len(one.batches) }); n != 1 {

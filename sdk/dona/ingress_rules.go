@@ -78,11 +78,10 @@ func (i *Ingress) Problem() error {
 func (i *Ingress) follow(ctx context.Context) {
 	c := i.client
 	i.loadCached()
-	retry := backoff.Backoff{Random: c.opts.random}
-	for avoid := hosts.None; ; {
-		h := c.next(avoid)
+	reconnect := c.newReconnector()
+	for h := c.next(hosts.None); h != nil; {
 		err := i.watch(ctx, h, func(rules []*donav1.Ingress) {
-			retry.Applied()
+			reconnect.applied()
 			c.note(h, nil)
 			i.setProblem(h, i.use(rules))
 			i.saveCached(rules)
@@ -90,18 +89,19 @@ func (i *Ingress) follow(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		wait := i.config.Refresh
-		if avoid = hosts.None; err != nil {
-			c.note(h, err)
-			i.setProblem(h, err)
-			if storeProblem(err) {
-				retry.Applied()
+		if err == nil { // the host can only be polled
+			if backoff.Sleep(ctx, i.config.Refresh) != nil {
+				return
 			}
-			avoid, wait = h.place, min(wait, retry.Next(c.another(h)))
+			h = c.next(hosts.None)
+			continue
 		}
-		if backoff.Sleep(ctx, wait) != nil {
-			return
+		c.note(h, err)
+		i.setProblem(h, err)
+		if storeProblem(err) {
+			reconnect.retry.Applied()
 		}
+		h = reconnect.wait(ctx, h, err, min(i.config.Refresh, reconnect.retry.Next(c.another(h))))
 	}
 }
 

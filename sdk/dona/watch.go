@@ -57,12 +57,11 @@ func (s *Service) watch(ctx context.Context) {
 	if s.client.cache != nil {
 		s.client.work.Go(func() { s.keep(ctx) })
 	}
-	retry := backoff.Backoff{Random: s.client.opts.random}
+	reconnect := s.client.newReconnector()
 	full := false
-	for avoid := hosts.None; ; {
-		h := s.client.next(avoid)
+	for h := s.client.next(hosts.None); h != nil; {
 		err := s.stream(ctx, h, full, func() {
-			retry.Applied()
+			reconnect.applied()
 			s.client.note(h, nil)
 			full = false
 		})
@@ -74,18 +73,16 @@ func (s *Service) watch(ctx context.Context) {
 		}
 		s.client.note(h, err)
 		if storeProblem(err) || reason.Of(err) == reason.StaleCertificate {
-			retry.Applied() // the host is up, so keep polling it for the end of the problem
+			reconnect.retry.Applied() // the host is up, so keep polling it for the end of the problem
 		}
-		avoid, full = h.place, errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
+		full = errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
 		s.lost(fmt.Errorf("host %s: %w", h.address, err))
 		if status.Code(err) == codes.PermissionDenied {
 			s.dropLastResort()
 		}
 		s.client.opts.log.Info("watch ended", "service", s.name, "host", h.address, "error", err)
 		// A host that sent damage is there and can send the whole snapshot soon.
-		if backoff.Sleep(ctx, retry.Next(full || s.client.another(h))) != nil {
-			return
-		}
+		h = reconnect.wait(ctx, h, err, reconnect.retry.Next(full || s.client.another(h)))
 	}
 }
 

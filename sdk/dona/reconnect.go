@@ -1,0 +1,182 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/connectivity"
+
+	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/sdk/internal/link"
+)
+
+// While a watch waits and no host is connected, the client dials each host at this interval,
+// plus up to as much again, unless a call has done so.
+const redialInterval = 2500 * time.Millisecond
+
+// shortWait is a delay that is not worth shortening, such as that of an ordinary failover.
+const shortWait = 500 * time.Millisecond
+
+// hostSuccess announces the next successful call to any host.
+type hostSuccess struct {
+	done chan struct{}
+	host *host // set before done is closed
+}
+
+func (c *Client) nextSuccess() *hostSuccess {
+	c.success.CompareAndSwap(nil, &hostSuccess{done: make(chan struct{})})
+	if next := c.success.Load(); next != nil {
+		return next
+	}
+	return c.nextSuccess() // a call has just succeeded
+}
+
+func (c *Client) announceSuccess(h *host) {
+	if waiting := c.success.Swap(nil); waiting != nil {
+		waiting.host = h
+		close(waiting.done)
+	}
+}
+
+// A reconnector paces the attempts of one watch. It follows a backoff, but retries early when
+// a host becomes available again. It is not safe for concurrent use.
+type reconnector struct {
+	client *Client
+	retry  backoff.Backoff
+	// early delays the retry after a host has returned. It spreads the clients of that host,
+	// and it grows if the host accepts connections and reports but keeps failing the watch.
+	early backoff.Backoff
+
+	// Both are from before the attempt, so that a host that returns during it is not missed.
+	success      *hostSuccess
+	disconnected []*host
+
+	worked bool // the attempt has delivered a message
+}
+
+func (c *Client) newReconnector() *reconnector {
+	r := &reconnector{client: c}
+	r.retry.Random, r.early.Random = c.opts.random, c.opts.random
+	r.beginAttempt()
+	return r
+}
+
+func (r *reconnector) beginAttempt() {
+	r.worked, r.success, r.disconnected = false, r.client.nextSuccess(), nil
+	for _, h := range r.client.hosts {
+		if h.conn.GetState() != connectivity.Ready {
+			r.disconnected = append(r.disconnected, h)
+		}
+	}
+}
+
+// applied resets the delays once the watch has delivered a message.
+func (r *reconnector) applied() {
+	r.retry.Applied()
+	r.early = backoff.Backoff{Random: r.client.opts.random}
+	r.worked = true
+}
+
+// wait sleeps for at most delay after an attempt on failed has ended with err, and returns the
+// host for the next attempt. It returns nil when ctx is done.
+func (r *reconnector) wait(ctx context.Context, failed *host, err error, delay time.Duration) *host {
+	if r.worked {
+		r.beginAttempt() // what happened while the watch was open is no news
+	}
+	defer r.beginAttempt()
+	waiting, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	var back *host
+	if hostFailure(err) && delay > shortWait { // a host that denied this request gets the full backoff
+		back = r.awaitHost(waiting)
+	}
+	if back == nil {
+		<-waiting.Done()
+	} else {
+		_ = backoff.Sleep(waiting, r.early.Next(false)) // the end of delay also ends this wait
+	}
+	reached := !errors.Is(err, link.ErrAway)
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case back == nil:
+		return r.client.next(failed.place)
+	case back == failed && reached && r.client.another(failed):
+		return r.client.next(failed.place) // it may serve reports but no watches
+	}
+	return back
+}
+
+func (r *reconnector) otherConnected(than *host) bool {
+	for _, h := range r.client.hosts {
+		if h != than && h.conn.GetState() == connectivity.Ready {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitHost returns the first host that serves a call or reconnects, or nil when ctx is done.
+func (r *reconnector) awaitHost(ctx context.Context) *host {
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	connected := make(chan *host, len(r.client.hosts))
+	for _, h := range r.client.hosts {
+		if h.conn.GetState() == connectivity.Ready && !slices.Contains(r.disconnected, h) {
+			continue
+		}
+		watchers.Go(func() {
+			if r.awaitConnection(ctx, h) {
+				connected <- h
+			}
+		})
+	}
+	select {
+	case h := <-connected:
+		return h
+	case <-r.success.done:
+		return r.success.host
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// awaitConnection reports whether the connection became ready before ctx was done. While no
+// host is connected it keeps dialing, because an idle client makes no other calls.
+func (r *reconnector) awaitConnection(ctx context.Context, h *host) bool {
+	for ctx.Err() == nil {
+		state := h.conn.GetState()
+		if state == connectivity.Ready {
+			return true
+		}
+		interval, cancel := context.WithTimeout(ctx, backoff.Jitter(redialInterval, 2*redialInterval))
+		changed := h.conn.WaitForStateChange(interval, state)
+		cancel()
+		if !changed && ctx.Err() == nil && !r.otherConnected(h) {
+			h.redial()
+		}
+	}
+	return false
+}
+
+// redial starts a connection attempt, unless there was one recently.
+func (h *host) redial() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.dialed) >= redialInterval {
+		h.dialed = time.Now()
+		h.conn.Connect()
+		h.conn.ResetConnectBackoff()
+	}
+}
+
+func (h *host) noteDial() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.dialed = time.Now()
+}
