@@ -80,6 +80,16 @@ type machine struct {
 }
 
 func (n *network) newMachine(t *testing.T, number int) *machine {
+	m := startMachine(t, number)
+	m.write(t, "/etc/hosts", hostsFile)
+	m.write(t, "/etc/ssl/certs/ca-certificates.crt", readFile(t, n.caCert)+n.roots)
+	return m
+}
+
+// newOfflineMachine returns a machine that has only a loopback interface.
+func newOfflineMachine(t *testing.T) *machine { return startMachine(t, 0) }
+
+func startMachine(t *testing.T, number int) *machine {
 	script, err := filepath.Abs("testdata/machine.sh")
 	check(t, err)
 	m := &machine{script: script, dir: scratch(t), number: number}
@@ -96,8 +106,6 @@ func (n *network) newMachine(t *testing.T, number int) *machine {
 	})
 	m.boot(t)
 	local.run(t, "cp", artifact(t, "*_"+runtime.GOARCH+".deb"), m.dir+"/share/")
-	m.write(t, "/etc/hosts", hostsFile)
-	m.write(t, "/etc/ssl/certs/ca-certificates.crt", readFile(t, n.caCert)+n.roots)
 	return m
 }
 
@@ -113,6 +121,9 @@ func (m *machine) powerOn(t *testing.T) {
 	m.process.Stderr = &m.console
 	check(t, m.process.Start())
 	m.await(t, "", "true")
+	if m.number == 0 {
+		return
+	}
 	local.run(t, "sh", "-ec", `
 		ip link add $1 type veth peer name eth0 address 02:00:00:00:00:0$2 netns $(cat $3/pid)
 		ip link set $1 master lan up`, "sh", fmt.Sprintf("m%d-%d", m.number, m.boots), fmt.Sprint(m.number), m.dir)

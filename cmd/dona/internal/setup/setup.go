@@ -101,12 +101,16 @@ func (p *Plan) planApplication() error {
 	if err != nil {
 		return err
 	}
-	if err := p.planFiles(applicationFiles(p.Settings, template)); err != nil {
+	if err := p.planRunUnit(template); err != nil {
+		return err
+	}
+	if err := p.planFiles([]file{applicationEnv(p.Settings)}); err != nil {
 		return err
 	}
 	old, s := p.state.Settings, p.Settings
 	if old.Service != "" && (old.Health != s.Health || old.Remote != s.Remote || !slices.Equal(old.Command, s.Command)) {
-		p.warnf("running versions keep their settings until you run: systemctl restart '%s@*'", s.Service)
+		p.warnf("running versions keep their settings until you run: systemctl restart '%s@*'. "+
+			"Every version gets the new ones at its next start; to change only one version, use /etc/dona/%[1]s@VARIANT.env instead", s.Service)
 	}
 	p.addCommand("reload systemd", "systemctl", "daemon-reload")
 	return nil

@@ -66,7 +66,7 @@ func hostFiles() []file {
 	}
 }
 
-func applicationFiles(s Settings, template string) []file {
+func applicationEnv(s Settings) file {
 	var args []string
 	if s.Health != "" {
 		args = []string{"--health", s.Health}
@@ -78,11 +78,7 @@ func applicationFiles(s Settings, template string) []file {
 	if net.ParseIP(s.Remote) != nil { // otherwise they see plain HTTP, and a redirect to HTTPS loops
 		env += "# gunicorn and uvicorn trust the X-Forwarded-* headers of this proxy.\nFORWARDED_ALLOW_IPS=" + s.Remote + "\n"
 	}
-	_, unit, _ := strings.Cut(template, "[Unit]") // without the instructions for copying it
-	return []file{
-		{localUnits + s.Service + "@.service", header + "[Unit]" + unit, 0o644, ""},
-		{"/etc/dona/" + s.Service + ".env", header + env + "# Add the application's own variables below.\n", 0o600, ""},
-	}
+	return file{"/etc/dona/" + s.Service + ".env", header + env + "# Add the application's own variables below.\n", 0o600, ""}
 }
 
 // proxyAddresses returns the addresses of the proxy's socket unit.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
 )
 
@@ -152,6 +153,10 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 		w.Log.Info(verdict.Message)
 		sdnotify.Ready() // systemd treats any exit before this as a failed start
 		return nil
+	case verdict.Exit == cliapp.ExitRolledBack:
+		if warning := sharedenv.Warning(o.Endpoint.Service, o.Endpoint.Variant); warning != "" {
+			w.Log.Warn(warning)
+		}
 	}
 	return verdict
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -97,6 +98,7 @@ func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration 
 		case err != nil || st.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
 			return true, err
 		case render.Ended(st.GetState()):
+			w.warnAboutSharedEnv(service, st.GetCanaryVariant())
 			return true, cliapp.Failf("ENDED", "%s: the rollout of %s ended %s: %s", st.GetService(), st.GetCanaryVariant(), render.State(st.GetState()), st.GetReason())
 		}
 		return false, w.checkApproval(st)
@@ -117,6 +119,7 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 		case err != nil:
 			return true, err
 		case render.Rejected(v):
+			w.warnAboutSharedEnv(service, variant)
 			return true, cliapp.Failf("ENDED", "%s: %s was not released: %s", service, variant, cmp.Or(v.GetReason(), rollout.GetReason()))
 		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_PROMOTED:
 			if v.GetState() != donav1.VariantStatus_STATE_SERVING {
@@ -131,6 +134,12 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 		}
 		return false, w.checkApproval(rollout)
 	})
+}
+
+func (w *watcher) warnAboutSharedEnv(service, rolledBack string) {
+	if warning := sharedenv.Warning(service, rolledBack); warning != "" {
+		w.Warnf("%s", warning)
+	}
 }
 
 // show prints one status: message with --json, view on a terminal, and otherwise line unless
