@@ -65,9 +65,9 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	}
 	if len(req.GetCanaryAddresses()) == 0 { // a test that loops over no address would pass
 		// This also verifies the program in a preflight, which has no addresses.
-		if uses, err := cmd.Uses("canary_address"); err != nil {
+		if source, err := cmd.Source(); err != nil {
 			return fetch.Missing(&fetch.Failure{Text: err.Error(), Permanent: true}, nil)
-		} else if uses && !req.GetPreflight() {
+		} else if source.Requires("canary_address") && !req.GetPreflight() {
 			return fetch.Missing(fmt.Errorf("no endpoint: command %s uses the canary's addresses, and there are none", cmd.Name), nil)
 		}
 	}
@@ -103,7 +103,7 @@ func limitAddresses(cmd command.Command, req *pluginv1.EvaluateRequest, values m
 	if outside == nil || req.GetQuery().GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED {
 		return outside
 	}
-	if uses, err := cmd.Uses("canary_address", "stable_address"); err != nil || uses {
+	if source, err := cmd.Source(); err != nil || source.Requires("canary_address", "stable_address") {
 		return cmp.Or(err, outside)
 	}
 	maps.DeleteFunc(values, func(name, _ string) bool { return strings.Contains(name, "_address") })
@@ -112,11 +112,14 @@ func limitAddresses(cmd command.Command, req *pluginv1.EvaluateRequest, values m
 
 // checkReplayable returns an error for a command that can only measure the present.
 func checkReplayable(cmd command.Command) error {
-	if uses, err := cmd.Uses("canary_address", "stable_address"); err != nil || uses {
-		return cmp.Or(err, fmt.Errorf("command %s tests running endpoints", cmd.Name))
-	}
-	if uses, err := cmd.Uses("to", "requests", "errors", "comparison_file"); err != nil || !uses {
-		return cmp.Or(err, fmt.Errorf("command %s would read current data: it uses neither DONA_CHECK_TO nor the step's evidence", cmd.Name))
+	source, err := cmd.Source()
+	switch {
+	case err != nil:
+		return err
+	case source.Uses("canary_address", "stable_address"):
+		return fmt.Errorf("command %s tests running endpoints", cmd.Name)
+	case !source.Names("to", "requests", "errors", "comparison_file"):
+		return fmt.Errorf("command %s would read current data: it uses neither DONA_CHECK_TO nor the step's evidence", cmd.Name)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@
 package command
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -96,30 +95,6 @@ func (c Command) Expand(values map[string]string) (args []string, err error) {
 		args = append(args, expanded)
 	}
 	return args, nil
-}
-
-// maxSearched is how much of a program Uses reads.
-const maxSearched = 64 << 20
-
-// Uses verifies the program, and reports whether it names a variable, or its arguments a
-// placeholder, that starts with one of the prefixes.
-func (c Command) Uses(prefixes ...string) (bool, error) {
-	private, err := os.MkdirTemp("", "exec")
-	if err != nil {
-		return false, err
-	}
-	defer func() { _ = os.RemoveAll(private) }()
-	program, _, err := c.dir.OpenCommand(c.Command, private)
-	if err != nil {
-		return false, err
-	}
-	defer func() { _ = program.Close() }()
-	content, err := io.ReadAll(io.NewSectionReader(program, 0, maxSearched))
-	args := strings.ReplaceAll(strings.Join(c.Args, "\n"), " ", "")
-	return slices.ContainsFunc(prefixes, func(prefix string) bool {
-		variable := "DONA_CHECK_" + strings.ToUpper(prefix)
-		return strings.Contains(args, "{{"+prefix) || strings.Contains(args, variable) || bytes.Contains(content, []byte(variable))
-	}), err
 }
 
 // Environment returns the variables that the command inherits from the plugin.
