@@ -22,12 +22,20 @@ func queriesBackend(provider string) bool {
 }
 
 // CheckWarning describes a placeholder that a check passes on unexpanded, or returns "".
-func CheckWarning(q *donav1.AnalysisQuery) string {
+func CheckWarning(q *donav1.AnalysisQuery) string { return cmp.Or(QueryWarning(q), URLWarning(q)) }
+
+// QueryWarning is CheckWarning for the query's text.
+func QueryWarning(q *donav1.AnalysisQuery) string {
 	_, err := backend.Expand(q.GetQuery(), backend.Placeholders(nil, time.Time{}), nil)
-	switch {
-	case err != nil && !RejectsUnknownPlaceholders(q.GetProvider()):
+	if err != nil && !RejectsUnknownPlaceholders(q.GetProvider()) {
 		return fmt.Sprintf("check %s passes on an %v", q.GetName(), err)
-	case q.GetProvider() == "webhook" && strings.Contains(q.GetConfig().GetFields()["url"].GetStringValue(), "{{"):
+	}
+	return ""
+}
+
+// URLWarning is CheckWarning for the URL of a webhook.
+func URLWarning(q *donav1.AnalysisQuery) string {
+	if q.GetProvider() == "webhook" && strings.Contains(q.GetConfig().GetFields()["url"].GetStringValue(), "{{") {
 		return fmt.Sprintf("check %s: placeholders in url are not expanded; the request body has the service and its variants", q.GetName())
 	}
 	return ""

@@ -33,7 +33,10 @@ func (p *plan) lintRules(key string, file strict.Value) {
 
 func (p *plan) lintChecks() {
 	for _, q := range p.doc.rollout.GetAnalysis() {
-		p.suspect(querylint.CheckWarning(q), "rollout")
+		p.suspect(querylint.QueryWarning(q), "rollout")
+		if warning := querylint.URLWarning(q); warning != "" {
+			p.warn("rollout: %s", warning)
+		}
 		if advice := querylint.DelayWarning(q); advice != "" {
 			p.warn("%s", advice)
 		}
