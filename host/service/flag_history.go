@@ -86,6 +86,7 @@ func (p *Plane) RevertFlag(ctx context.Context, actor string, req *donav1.Revert
 		if err := checkUpdate(tx, f.current.Rule, set.Rule); err != nil {
 			return err
 		}
+		set.DisabledByFile = f.current.DisabledByFile
 		if err := p.writeFlags(tx, actor, "revert", set); err != nil {
 			return err
 		}

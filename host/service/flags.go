@@ -76,7 +76,8 @@ func checkFlagInfo(info *donav1.FlagInfo) error {
 }
 
 // SetFlag sets or deletes a flag. The same rule again changes nothing and
-// writes no entry. Refusals: Invalid, NotFound (delete), Precondition
+// writes no entry, except that it turns a flag that a service file disabled into
+// a kill switch if the request has no FlagInfo. Refusals: Invalid, NotFound (delete), Precondition
 // (expected_version is not current, another type, invalid references), Exhausted (limits).
 func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRequest) error {
 	if err := CheckFlag(req); err != nil {
@@ -101,9 +102,15 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		if err := checkFlagVersion(rule.Flag, req.ExpectedVersion, version); err != nil {
 			return err
 		}
+		write := &donav1.SetFlagRequest{
+			Rule: rule, Info: req.Info, Delete: req.Delete, Reason: req.Reason, DisabledByFile: req.DisabledByFile || old.DisabledByFile,
+		}
+		disablesAgain := req.Info == nil && !req.DisabledByFile && proto.Equal(old.Rule, rule)
 		switch {
 		case req.Delete:
 			err = checkUnreferenced(tx, rule.Service, rule.Flag)
+		case disablesAgain && old.DisabledByFile:
+			write.DisabledByFile = false
 		case proto.Equal(old.Rule, rule) && sameInfo(old.Info, cmp.Or(req.Info, old.Info)):
 			return nil
 		default:
@@ -112,7 +119,7 @@ func (p *Plane) SetFlag(ctx context.Context, actor string, req *donav1.SetFlagRe
 		if err != nil {
 			return err
 		}
-		return p.writeFlags(tx, actor, "", req)
+		return p.writeFlags(tx, actor, "", write)
 	})
 }
 
@@ -175,7 +182,7 @@ func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav
 		}
 		next := &statev1.FlagState{
 			Rule: req.Rule, Info: cmp.Or(req.Info, old.Info), ChangedMs: tx.Now().UnixMilli(), LastChange: max(old.LastChange, history.Latest(key)) + 1,
-			DisabledByFile: req.Rule.Disabled && (req.DisabledByFile || old.DisabledByFile),
+			DisabledByFile: req.Rule.Disabled && req.DisabledByFile,
 		}
 		edit, write := FlagEdit{Action: cmp.Or(action, "update"), Reason: req.Reason, Before: old.Rule, After: req.Rule}, p.putFlag
 		if corrupt {

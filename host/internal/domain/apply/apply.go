@@ -85,7 +85,7 @@ func (a *Applier) Export(ctx context.Context, caller Caller, req *donav1.ExportR
 	if req.IncludeSecrets {
 		reply.Content = render(s.spec().codec())
 	}
-	reply.Content = markObserved(reply.Content, s.spec())
+	reply.Content = markObserved(markKillSwitches(reply.Content, s), s.spec())
 	return reply, nil
 }
 

@@ -47,8 +47,10 @@ func parse(files []*donav1.ServiceFile) (docs []*document, err error) {
 		if resolved += resolveRules(roots, f.ResolvedRules); resolved > maxResolved {
 			return nil, refusal.Field("files", "use more than %d MiB of resolved rules", maxResolved>>20)
 		}
+		killSwitches := markedKillSwitches(f.Content)
 		for _, root := range roots {
 			d := readDocument(f.Name, root)
+			d.killSwitches = append(d.killSwitches, killSwitches[root.Line]...)
 			d.observed = d.variant != "" && strings.Contains(f.Content, observedToken(d.service, d.variant)) // the parser omits its key
 			docs = append(docs, d)
 		}

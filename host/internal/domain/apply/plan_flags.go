@@ -71,6 +71,7 @@ func (p *plan) resolveFlags() *spec {
 	want.segments, want.flags = map[string]*flag{}, map[string]*flag{}
 	for _, f := range declared {
 		f.others = all
+		f.disabledByFile = (f.disabledByFile || p.base.disabledByFile[f.Flag]) && !p.restoresKillSwitch(f.Flag)
 		want.addFlag(f)
 		p.resolveReferences(&f.FlagRule, final, invalid)
 	}

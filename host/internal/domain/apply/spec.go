@@ -29,6 +29,7 @@ type spec struct {
 	lastResort          *bool
 	upstreamTimeoutMs   *uint32
 	segments, flags     map[string]*flag
+	killSwitches        []string // see killSwitchesKey; empty in the store's spec
 	ingress             []*donav1.Ingress
 	sharing             *donav1.SharedService
 	rollout             *donav1.StartRolloutRequest
@@ -73,6 +74,7 @@ func (s *spec) codec() codec {
 			{"audit_per_batch", optional(&s.auditPerBatch, boolean), "Audit each client report instead of summaries. Requires the admin role."},
 		}), "Service policy."},
 		{"segments", named(s.segments, limits.FlagsPerService, segmentCodec), "Reusable groups of users, by name."},
+		{killSwitchesKey, killSwitchesCodec(&s.killSwitches), "Written by dona export. If this file disables one of these flags, files can enable it only with --enable."},
 		{"flags", named(s.flags, limits.FlagsPerService, flagCodec), "Routing and value flags, by name."},
 		{"ingress", messages(&s.ingress, limits.IngressesPerService, ingressCodec), "Ingress rules. Requires the admin role."},
 		{"sharing", optional(&s.sharing, sharingCodec).with(notNull), "Access control for service discovery. Requires the admin role."},

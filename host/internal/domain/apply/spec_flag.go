@@ -28,7 +28,7 @@ type flag struct {
 
 	source          strict.Value // the mapping in the file
 	misleadingNames bool         // the file allows them
-	disabledByFile  bool         // this apply disables it
+	disabledByFile  bool         // this apply or an earlier one disables it
 }
 
 // RenderFlag returns a flag or segment as a service file has it below its name, in YAML

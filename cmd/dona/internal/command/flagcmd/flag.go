@@ -63,7 +63,7 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 	}
 	rule.Version = 0
 	flagrule.Mark(rule)
-	if _, err := cliapp.Call(c, flagrule.Describe(key), c.Control.SetFlag, request); err != nil {
+	if err := writeFlag(c, request, old, o.changed("disabled")); err != nil {
 		var f *cliapp.Error
 		if errors.As(err, &f) && rule.Extended && (strings.Contains(f.Message, "rule.hash_version") || strings.Contains(f.Message, "rule.flag")) {
 			f.Message += "; this host does not support value flags, segments or extended rules: upgrade it or use another host"
