@@ -41,6 +41,9 @@ func BenchmarkCrashLoops(b *testing.B) {
 // Crash loops stay within the restart budget, leak nothing and do not affect a healthy
 // plugin. The test runs for a minute, or five with REPEAT set.
 func TestTwentyCrashLoops(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	beside(t)
 	span := time.Minute
 	if os.Getenv("REPEAT") != "" {

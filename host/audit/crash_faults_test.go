@@ -52,6 +52,9 @@ func TestCrashChild(t *testing.T) {
 // store. Afterwards each is in the store or in a segment file, none is nowhere, and
 // the next move goes on.
 func TestCrashPoints(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for point, moved := range map[string]uint64{
 		"audit.before-trim:1": 0, "audit.after-trim:1": 5000, "audit.before-trim:2": 5000, "audit.after-trim:2": 10_000, "audit.before-trim:3": 10_000,
 	} {

@@ -53,6 +53,9 @@ func TestCrashChild(t *testing.T) {
 // the transition is there whole or not at all, and a restart takes it exactly
 // once.
 func TestCrashPoints(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	const (
 		waiting   = donav1.Deployment_STATE_WAITING
 		running   = donav1.Deployment_STATE_RUNNING

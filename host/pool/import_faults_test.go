@@ -60,6 +60,9 @@ func TestImportChild(t *testing.T) {
 // audit log says, nothing that was acknowledged is lost, and the same list again
 // imports the rest.
 func TestImportKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Run("embedded", func(t *testing.T) {
 		where := filepath.Join(t.TempDir(), "data")
 		killedImport(t, where)
@@ -117,6 +120,9 @@ func afterwards(t *testing.T, st store.Store, acknowledged int) {
 
 // TestImportServerKilled is the same of a server that is killed and comes back.
 func TestImportServerKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	server := redistest.Start(t, redistest.Safe...)
 	where := "redis://" + server.Addr
 	begun, parts := 2+rand.IntN(18), 0

@@ -22,6 +22,9 @@ func init() {
 // TestModelManySeeds continues TestModel up to seed 1,000, or 250 in CI. To run one seed, use
 // -run 'TestModel$' -seed N -seeds 1.
 func TestModelManySeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	last := uint64(1000)
 	if os.Getenv("CI") != "" {
@@ -36,6 +39,9 @@ func TestModelManySeeds(t *testing.T) {
 // and Sentinels make a replica the master: nothing is given twice, and whoever asks again
 // with the same key has the same answer.
 func TestExtractorsFailOver(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	g := redistest.StartGroup(t, 2, 2*time.Second, redistest.Safe...)
 	one, two := openAt(t, g.URL(), "pool", "one"), openAt(t, g.URL(), "pool", "two")
 	w := worldOver(t, one, newClock())

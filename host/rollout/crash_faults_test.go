@@ -42,6 +42,9 @@ func TestCrashChild(t *testing.T) {
 // TestCrashPoints kills the process around and inside a rollback. Afterwards the
 // rollback is there whole or not at all, and a restart finishes it exactly once.
 func TestCrashPoints(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, c := range []struct {
 		point string
 		done  bool // the rollback was committed before the process died

@@ -232,6 +232,9 @@ func TestCrashPoints(t *testing.T) {
 	if !crash.Enabled {
 		t.Skip("crash points are built with -tags faults")
 	}
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	dir := filepath.Join(t.TempDir(), "data")
 	k := newKillRecord()
 	round := 0

@@ -234,6 +234,9 @@ func faultHosts(t *testing.T, url string, replicas, n int) (hosts []*redis.Store
 
 // R1: kill -9 of a server that fsyncs each answer loses nothing acknowledged.
 func TestKilledServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	server := redistest.Start(t, redistest.Safe...)
 	hosts := faultHosts(t, url(server), 0, 2)
 	l := startLoad(t, hosts, 3)
@@ -253,6 +256,9 @@ func TestKilledServer(t *testing.T) {
 
 // R5: connections are cut in the middle of commits, while the server dies too.
 func TestCutAndKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	server := redistest.Start(t, redistest.Safe...)
 	proxy := redistest.StartProxy(t, server.Addr)
 	hosts := faultHosts(t, "redis://"+proxy.Addr, 0, 2)
@@ -282,6 +288,9 @@ func TestCutAndKilled(t *testing.T) {
 // S1: the master dies; a replica takes over, and nothing acknowledged as hard is
 // lost. S8: so again, soon after.
 func TestKilledMaster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	g := redistest.StartGroup(t, 2, downAfter, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 2, 2)
@@ -311,6 +320,9 @@ func TestKilledMaster(t *testing.T) {
 // R1, S1: the master dies and is back before the Sentinels take it for dead. It still is
 // the master, and nothing acknowledged as hard is lost.
 func TestRestartedMaster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	g := redistest.StartGroup(t, 2, time.Minute, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 2, 2)
@@ -341,6 +353,9 @@ func (l *load) gapNow() time.Duration {
 // S2: the master stops for longer than Sentinel waits, and goes on as if nothing
 // had been: what it takes then is acknowledged to nobody.
 func TestStoppedMaster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	g := redistest.StartGroup(t, 2, downAfter, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 2, 2)
@@ -365,6 +380,9 @@ func TestStoppedMaster(t *testing.T) {
 // and when the other one becomes master, what is missing is recognised and nothing
 // older is handed out.
 func TestLaggingReplica(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	g := redistest.StartGroup(t, 2, time.Second, redistest.Safe...)
 	hosts := faultHosts(t, g.URL(), 1, 2)
 	s := hosts[0]
@@ -399,6 +417,9 @@ func TestLaggingReplica(t *testing.T) {
 
 // S6: with all Sentinels gone the master that is there goes on being used.
 func TestNoSentinels(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	g := redistest.StartGroup(t, 1, time.Second, redistest.Safe...)
 	s := faultHosts(t, g.URL(), 1, 1)[0]
 	redistest.Await(t, "a first write", func() bool { return put(s, store.Hard, "k", "v") == nil })

@@ -42,6 +42,9 @@ func networkHosts(t *testing.T, n *redistest.Network, replicas int, names ...str
 // acknowledged as hard by the side that is cut off, and histories are linearizable
 // over both sides.
 func TestPartition(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	redistest.Partitions(t, func(t *testing.T, n *redistest.Network, replicas int) {
 		for _, s := range n.Sentinels {
 			s.Do("SENTINEL", "SET", n.Name, "down-after-milliseconds", downAfter.Milliseconds())
@@ -91,6 +94,9 @@ func TestPartition(t *testing.T) {
 // A host that reaches others too believes the newest configuration; one that reaches
 // only that one says what it found there, and neither sends it a write.
 func TestStaleSentinel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	n := redistest.StartNetwork(t, 2, time.Second, redistest.Safe...)
 	hosts := networkHosts(t, n, 2, "all", "stale")
@@ -149,6 +155,9 @@ func server(n *redistest.Network, name string) bool {
 // R4: a line that is slow, or thin. Each call ends within its time, no more of them are
 // under way than may be, and the store is used again when the line is good.
 func TestSlowLine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	server := redistest.Start(t, redistest.Safe...)
 	proxy := redistest.StartProxy(t, server.Addr)
@@ -216,6 +225,9 @@ func TestSlowLine(t *testing.T) {
 // R4: a server whose answers take 85 ms is far away, but there: connecting, looking
 // and calling each get by with as few round trips as fit into the time of a call.
 func TestFarServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	server := redistest.Start(t, redistest.Safe...)
 	proxy := redistest.StartProxy(t, server.Addr)
@@ -265,6 +277,9 @@ func smallDisk(t *testing.T) (dir string, fill, free func()) {
 // started again by whoever runs it. Either way no acknowledged hard write is lost,
 // reads of the former go on, and the hosts need no restart.
 func TestFullDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	for _, fsync := range []string{"everysec", "always"} {
 		t.Run(fsync, func(t *testing.T) {
 			t.Parallel()
@@ -439,6 +454,9 @@ func (f *firstByte) Read(p []byte) (int, error) {
 // all. Each is refused with its reason, nothing is ever sent in plain text, and with
 // the right one the store goes on by itself.
 func TestTunnel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	t.Parallel()
 	dir := t.TempDir()
 	good, other := newAuthority(t, dir, "good"), newAuthority(t, dir, "other")

@@ -112,9 +112,14 @@ func TestClientHelloIsReplayed(t *testing.T) {
 		for i, protocol := range protocols {
 			change := unhurried
 			if name == "silent" {
-				if change = func(*forward.Options) {}; i > 0 || testing.Short() {
+				if i > 0 {
 					continue
 				}
+				if testing.Short() { // CI repeats a test in full only if it skipped something
+					t.Run(name, func(t *testing.T) { t.Skip("long test") })
+					continue
+				}
+				change = func(*forward.Options) {}
 			}
 			good := proxytest.Start(t, proxytest.Options{Protocol: protocol, Hosts: map[string]string{"shop.example:443": site.Listener.Addr().String()}})
 			g := start(t, func(o *forward.Options) { change(o); trust(good)(o) }, through(t, bad, good))
