@@ -6,12 +6,14 @@ SHELL := /bin/bash
 GO      ?= go
 BIN     := bin
 CACHE   := .cache
-BUF     := $(CACHE)/npm/node_modules/.bin/buf
 BUF_VER := 1.75.0
 TOOL    := $(GO) tool -modfile=.ci/tools/go.mod
 
-# .ci/install puts programs in these directories.
-export PATH := $(PATH):/usr/sbin:$(CURDIR)/$(CACHE)/tools/bin:$(CURDIR)/$(CACHE)/debian/bin
+# Every checkout shares the tools that .ci/install and npm put in the user's cache.
+USER_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/dodona
+BUF_DIR    := $(USER_CACHE)/buf-$(BUF_VER)
+BUF        := '$(BUF_DIR)/node_modules/.bin/buf'
+export PATH := $(PATH):/usr/sbin:$(USER_CACHE)/tools/bin:$(USER_CACHE)/debian/bin
 
 # golangci-lint caches absolute paths. A cache shared with another checkout makes
 # it read that checkout's nolint comments, or miss them if it was deleted.
@@ -20,6 +22,9 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik
+COMPAT_TOOLS := curl helm ip openssl pebble prometheus redis-server unshare
+DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
+SETUP_TOOLS := curl dbus-daemon git gunicorn ip openssl pebble setpriv systemd-analyze
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores. With many more, injected outages outlast real leases.
@@ -38,7 +43,7 @@ SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/
 
 # go test starts packages in this order: the slowest first, and those that mostly wait
 # between those that use the CPU.
-ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./cmd/internal/systest/{cli,twohosts,egress} ./host/pool ./plugins ./builtin ./host/store/redis \
+ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./cmd/internal/systest/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
   ./host/internal/wiring/pluginadmin/recipes ./cmd/dona/internal/server/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request and storage paths.
@@ -63,6 +68,11 @@ build: ## build the programs into bin/
 dist: ## build archives, packages, an image and the Helm chart into dist/; accepts VERSION and PLATFORMS
 	$(GO) -C .ci/dist run . -version '$(VERSION)' -platforms '$(PLATFORMS)'
 
+# The tests of the packages and the image share this build.
+.PHONY: dist-quick
+dist-quick:
+	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
+
 .PHONY: run
 run: build ## run the canary demo: one promotion and one rollback
 	@$(BIN)/dona demo
@@ -75,20 +85,17 @@ egress: build ## run the proxy pool demo: rotation, a sticky session and failove
 	@$(GO) build -o $(BIN)/ ./examples/egress
 	@$(BIN)/egress -bin $(BIN)
 
+# Every tier has the faults tag, so that a test is compiled once. EXCEPT lists the packages
+# whose quick tests .ci/run has already run with the race detector.
 .PHONY: test
 test: ## run the quick tests; requires only Go and make
 	@.ci/install $(SERVERS) || true
-	@.ci/test $@ -short -timeout 20m $(TESTFLAGS) $(call except,$(SYSTEM_PKGS))
+	@.ci/test $@ -tags faults -short -timeout 20m $(TESTFLAGS) $(call except,$(SYSTEM_PKGS) $(EXCEPT))
 	@echo 'The system tests are left to make test-long.'
 
 .PHONY: test-long
-test-long: tools ## run the quick, long and fault injection tests; accepts PKGS, REPEAT=1 and REMAINING=1
-ifdef REMAINING
-	@packages=$$(.ci/remaining $(or $(PKGS),$(ALL_PKGS))); \
-	  TEST_PASSED='$(CURDIR)/$(CACHE)/passed.txt' .ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $$packages
-else
+test-long: tools ## run the quick, long and fault injection tests; accepts PKGS and REPEAT=1
 	@.ci/test $@ -tags faults -timeout 30m $(TESTFLAGS) $(or $(PKGS),$(ALL_PKGS))
-endif
 
 .PHONY: stress
 stress: CONCURRENCY := -p 1 -parallel 4
@@ -106,9 +113,8 @@ test-kubernetes: ## test dona-kube and the Helm chart against a real API server
 	@TEST_MODULE=cmd/dona-kube .ci/test $@ -timeout 20m ./...
 
 .PHONY: test-kubelet
-test-kubelet: ## release through the chart and the image on a real kubelet; requires root on Debian and cgroup v1
+test-kubelet: dist-quick ## release through the chart and the image on a real kubelet; requires root on Debian and cgroup v1
 	@.ci/install $(KUBE_TOOLS) containerd containernetworking-plugins kube-proxy kube-scheduler kubelet nft runc
-	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 	$(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 30m -run '^TestKubelet$$' ./internal/e2e -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: race
@@ -117,16 +123,22 @@ race: tools ## run the quick and the long tests with the race detector; requires
 	  $(or $(PKGS),$(call except,./proto/... $(SYSTEM_PKGS)) ./cmd/internal/systest/{checker,gateway})
 
 .PHONY: race-quick
-race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; requires a C compiler
-	@GORACE=atexit_sleep_ms=10 .ci/test $@ -race -short -timeout 20m $(TESTFLAGS) $(RACE_PKGS)
+race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; accepts PKGS; requires a C compiler
+	@GORACE=atexit_sleep_ms=10 .ci/test $@ -tags faults -race -short -timeout 20m $(TESTFLAGS) $(or $(PKGS),$(RACE_PKGS))
 
-# .ci/run fills the build cache for its later steps while the long tests wait.
+# .ci/run takes the packages of its suites from these lists, in this order.
+.PHONY: list-long list-race
+list-long:
+	@$(GO) list -e -tags faults $(ALL_PKGS)
+list-race:
+	@$(GO) list -e -tags faults $(RACE_PKGS)
+
+# .ci/run fills the build cache for make compat and TARGETS while the long tests wait.
 .PHONY: precompile
 precompile:
-	$(GO) list -export -test -deps -race $(RACE_PKGS) >/dev/null
-	$(GO) -C cmd/dona-kube list -export -test -deps ./... >/dev/null
-	$(GO) -C .ci/dist list -export -test -deps ./... >/dev/null
 	.ci/compat build
+	$(if $(filter test-kubernetes,$(TARGETS)),$(GO) -C cmd/dona-kube list -export -test -deps ./... >/dev/null)
+	$(if $(filter test-dist test-setup,$(TARGETS)),$(GO) -C .ci/dist list -export -test -deps ./... >/dev/null)
 
 .PHONY: faults
 faults: test-long ## alias for test-long
@@ -142,27 +154,25 @@ api-check: ## check the exported Go API against every release
 
 .PHONY: compat
 compat: api-check ## check stored data and clients against every release, and run the last release's CLI tests
-	@.ci/install helm redis-server || true
+	@.ci/install $(COMPAT_TOOLS) || true
 	@.ci/compat
 	@.ci/compat released-tests -short
 
 .PHONY: compat-full
 compat-full: api-check tools ## like compat, but also run the last release's system tests
-	@.ci/install helm || true
+	@.ci/install $(COMPAT_TOOLS) || true
 	@.ci/compat
 	@.ci/compat released-tests
 
 .PHONY: test-dist
-test-dist: ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
-	@.ci/install curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
-	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
+test-dist: dist-quick ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
+	@.ci/install $(DIST_TOOLS)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
 	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-setup
-test-setup: ## follow docs/guides/website.md with the deb, systemd and a test CA; requires root on Debian
-	@.ci/install curl dbus-daemon git gunicorn ip openssl pebble setpriv systemd-analyze
-	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
+test-setup: dist-quick ## follow docs/guides/website.md with the deb, systemd and a test CA; requires root on Debian
+	@.ci/install $(SETUP_TOOLS)
 	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-sites
@@ -171,9 +181,13 @@ test-sites: ## test the proxy with Socket.IO clients and a certificate renewal, 
 	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/server/proxy/testdata/socketio
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/server/proxy -run 'TestSocketIO|TestCertificateRenewal'
 
+# .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
+TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
+  $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS))
+
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
-	@.ci/install $(TEST_TOOLS) || [ -z "$${CI:-}" ]
+	@.ci/install $(TEST_TOOLS) $(TARGET_TOOLS) || [ -z "$${CI:-}" ]
 	@$(MAKE) --silent $(UI_DEPS) || [ -z "$${CI:-}" ]
 
 .PHONY: fuzz-short
@@ -251,7 +265,7 @@ $(UI_DEPS): $(UI)/package-lock.json
 	cd $(UI) && npm ci --loglevel=error
 
 .PHONY: proto
-proto: $(BUF) ## generate Go code from the .proto files
+proto: buf ## generate Go code from the .proto files
 	$(BUF) generate
 
 .PHONY: docs
@@ -260,19 +274,20 @@ docs: ## generate the API and CLI pages in docs/reference
 	UPDATE_DOCS=1 $(GO) test -count=1 ./cmd/dona/internal/cli -run '^TestThePageHasEveryCommand$$'
 
 .PHONY: proto-check
-proto-check: $(BUF) ## check that generated code is current and the protocol is compatible
+proto-check: buf ## check that generated code is current and the protocol is compatible
 	$(BUF) generate
 	@git diff --exit-code -- proto || { echo 'generated code is out of date: run make proto and commit the result'; exit 1; }
 	@test -z "$$(git status --porcelain -- proto)" || { git status --short -- proto; echo 'these generated files are not committed'; exit 1; }
 	$(BUF) breaking --against proto/baseline.binpb
 
 .PHONY: proto-baseline
-proto-baseline: $(BUF) ## record the protocol baseline for a release
+proto-baseline: buf ## record the protocol baseline for a release
 	$(BUF) build -o proto/baseline.binpb
 
-$(BUF):
+.PHONY: buf
+buf:
 	@.ci/install node npm
-	npm install --no-fund --no-audit --loglevel=error --prefix $(CACHE)/npm @bufbuild/buf@$(BUF_VER)
+	@$(BUF) --version >/dev/null 2>&1 || npm install --no-fund --no-audit --loglevel=error --prefix '$(BUF_DIR)' @bufbuild/buf@$(BUF_VER)
 
 .PHONY: egress-clients
 egress-clients: ## test the gateway with curl, git, Go, Node.js and Chromium

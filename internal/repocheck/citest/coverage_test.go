@@ -1,0 +1,88 @@
+//go:build linux
+
+package citest
+
+import (
+	"go/build"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestTableNamesRealPathsAndTargets(t *testing.T) {
+	makefile := read(t, root+"/Makefile")
+	for _, s := range table(t) {
+		if s.target != "-" && !strings.Contains(makefile, "\n"+s.target+":") {
+			t.Errorf("suite %s: make has no target %s", s.name, s.target)
+		}
+		for _, name := range s.paths {
+			if _, err := os.Stat(filepath.Join(root, name)); err != nil || path.Clean(name) != name {
+				t.Errorf("suite %s: %s does not exist, or is not a clean path", s.name, name)
+			}
+		}
+	}
+}
+
+// otherTests are the tests that a make target of their own runs, by directory and build tag.
+var otherTests = []struct{ dirs, tag string }{
+	{"cmd/internal/compat/...", "compat"}, // make compat
+	{"cmd/dona-kube/...", ""},             // make test-kubernetes
+	{".ci/dist", ""},                      // make test-dist
+	{".ci/dist/acceptance", "systemd"},    // make test-dist and make test-setup
+	{".ci/tools/conditions", ""},          // make lint
+}
+
+// A test in a new module, or behind a new build tag, would otherwise never run.
+func TestCIRunsEveryTestFile(t *testing.T) {
+	if _, err := os.Stat(root + "/.git"); err != nil {
+		t.Skip("not a git checkout")
+	}
+	listed := strings.Fields(output(t, root, "make", "-s", "--no-print-directory", "list-long"))
+	files := output(t, root, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go", ":!*/testdata/*")
+	for file := range strings.FieldsSeq(files) {
+		if _, err := os.Stat(filepath.Join(root, file)); err != nil {
+			continue // deleted, but not committed yet
+		}
+		dir := path.Dir(file)
+		runs := slices.Contains(listed, path.Join("github.com/dodona-project/dodona", dir)) && builds(t, file, "faults")
+		for _, other := range otherTests {
+			parent, recursive := strings.CutSuffix(other.dirs, "/...")
+			if dir == parent || recursive && strings.HasPrefix(dir, parent+"/") {
+				runs = runs || builds(t, file, other.tag)
+			}
+		}
+		if !runs {
+			t.Errorf("no step of .ci/run runs %s", file)
+		}
+	}
+}
+
+// builds also accepts the variants of a file for other platforms, the race detector and no tag.
+func builds(t *testing.T, file, tag string) bool {
+	for _, system := range []string{"linux", "darwin", "windows"} {
+		for _, tags := range [][]string{{tag}, {tag, "race"}, nil} {
+			context := build.Default
+			context.GOOS, context.BuildTags = system, tags
+			matches, err := context.MatchFile(filepath.Split(filepath.Join(root, file)))
+			must(t, err)
+			if matches {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func TestRaceDependentPackagesAlsoRunWithoutTheDetector(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	// The first has a file for the detector, and the second imports a package that has one.
+	got := output(t, root, "bash", ".ci/race-independent", "./sdk/worker", "./cmd/dona/internal/server/proxy", "./internal/backoff")
+	if want := "github.com/dodona-project/dodona/internal/backoff\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
