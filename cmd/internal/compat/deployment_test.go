@@ -111,22 +111,9 @@ func (d *deployment) retry(command string, args ...string) {
 // command is split at spaces; args are appended unchanged.
 func (d *deployment) dona(command string, args ...string) []byte {
 	d.t.Helper()
-	out, err := d.runCLI(command, args...)
+	out, err := d.Run(d.cli.program("dona"), append(strings.Fields("--json --timeout 1m "+command), args...)...)
 	must(d.t, err)
 	return out
-}
-
-// settle runs an idempotent CLI command, and repeats it while its outcome is unknown.
-func (d *deployment) settle(command string, args ...string) {
-	d.t.Helper()
-	systest.Settle(d.t, func() error {
-		_, err := d.runCLI(command, args...)
-		return err
-	})
-}
-
-func (d *deployment) runCLI(command string, args ...string) ([]byte, error) {
-	return d.Run(d.cli.program("dona"), append(strings.Fields("--json --timeout 1m "+command), args...)...)
 }
 
 // query runs a CLI command and decodes its output into reply.

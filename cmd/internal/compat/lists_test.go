@@ -20,7 +20,7 @@ func testReleasedProgramsNeverBroadenLongLists(t *testing.T, released version) {
 	d.startHost(current)
 	d.enroll("--service checkout", "checkout")
 	releasedSDK, currentSDK := d.startApp(released, "old-cache", stable, canary), d.startApp(current, "new-cache")
-	d.settle("rollout weights checkout v1=100")
+	d.dona("rollout weights checkout v1=100")
 	var ids strings.Builder
 	for i := range 100_000 {
 		if i < 500 { // a quarter of the app's units
@@ -32,18 +32,18 @@ func testReleasedProgramsNeverBroadenLongLists(t *testing.T, released version) {
 	path := d.Write("ids.txt", ids.String())
 
 	// A released SDK skips a flag that has a long list or depends on one, even under "not".
-	d.settle("flag set checkout list --match", "@unit in_file "+path+" -> v2")
+	d.dona("flag set checkout list --match", "@unit in_file "+path+" -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(25)
 	d.dona("flag delete checkout list")
-	d.settle("segment set checkout banned --match", "@unit in_file "+path)
-	d.settle("flag set checkout allowed --match", "not segment(banned) -> v2")
+	d.dona("segment set checkout banned --match", "@unit in_file "+path)
+	d.dona("flag set checkout allowed --match", "not segment(banned) -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(75)
 
 	// It follows the rest of the snapshot, also if that is the first one it receives.
-	d.settle("rollout weights checkout v1=50 v2=50")
-	d.settle("flag set checkout swiss --match", "country in CH -> v2")
+	d.dona("rollout weights checkout v1=50 v2=50")
+	d.dona("flag set checkout swiss --match", "country in CH -> v2")
 	for _, app := range []*app{releasedSDK, d.startApp(released, "empty-cache")} {
 		if got := app.awaitSplit(50); got.Swiss != canary {
 			t.Errorf("a Swiss request goes to %s", got.Swiss)

@@ -49,6 +49,7 @@ type backend struct {
 	// As of the last inspection of a server, also of a foreign one. Under mu.
 	usage      store.Usage
 	durability string
+	serverSkew time.Duration // of the store's clock over the server's
 
 	heard   atomic.Bool // this process hears the notices
 	poked   chan struct{}
@@ -140,12 +141,22 @@ func (b *backend) current() (*link, *away, <-chan struct{}) {
 // await returns the link. Where there is none, but was a moment ago, it waits
 // until the deadline for the next one.
 func (b *backend) await(ctx context.Context, deadline time.Time) (*link, error) {
+	return b.awaitBusy(ctx, deadline, 0)
+}
+
+// awaitBusy is await after a large write, which may be what keeps the server from responding. It
+// waits longer by extra if the server timed out.
+func (b *backend) awaitBusy(ctx context.Context, deadline time.Time, extra time.Duration) (*link, error) {
 	for {
 		l, why, changed := b.current()
 		if l != nil {
 			return l, nil
 		}
-		if until := why.since.Add(b.patience()); until.Before(deadline) {
+		until := why.since.Add(b.patience())
+		if isTimeout(why.err) {
+			until = until.Add(extra)
+		}
+		if until.Before(deadline) {
 			deadline = until
 		}
 		if why.final() || !time.Now().Before(deadline) {

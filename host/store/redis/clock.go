@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"fmt"
 	"sync"
 	"time"
 )
@@ -45,6 +46,16 @@ func (c *clock) raise(micros uint64) {
 	}
 }
 
+// estimate is the store's time in µs according to this process, or 0 before the first response.
+func (c *clock) estimate() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.said == 0 {
+		return 0
+	}
+	return max(c.last, c.said+time.Since(c.at).Microseconds())
+}
+
 func (c *clock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,4 +65,17 @@ func (c *clock) now() time.Time {
 	}
 	c.last = max(c.last, now)
 	return time.UnixMicro(c.last).UTC()
+}
+
+// maxSkew is how far the server's clock may be behind the store's without an alarm.
+const maxSkew = time.Minute
+
+func (b *backend) clockAlarms() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.link == nil || b.serverSkew <= maxSkew {
+		return nil
+	}
+	return []string{fmt.Sprintf("the clock of Redis is %s behind the store's, which never goes back; synchronize the clocks of the Redis servers",
+		b.serverSkew.Round(time.Second))}
 }

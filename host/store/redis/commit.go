@@ -20,6 +20,7 @@ type commit struct {
 	header   []byte // see commit.lua
 	told     uint64 // the newest time that a transaction can have been told, µs
 	deadline time.Time
+	extra    time.Duration // that its size adds to each attempt
 	writes   bool
 	seq      uint64 // number that it was sent under
 	sent     bool   // and that nobody has answered for
@@ -30,9 +31,15 @@ type commit struct {
 func (b *backend) Commit(ctx context.Context, u *store.Union) (store.Outcome, error) {
 	c := &commit{b: b, u: u, deadline: time.Now().Add(b.patience()), writes: len(u.Txs) > 0, told: b.clock.told()}
 	c.encode()
+	c.extra = b.o.extraTime(c.args)
+	c.deadline = c.deadline.Add(2 * c.extra) // for a second attempt
 	var last error
 	for {
-		l, err := b.await(ctx, c.deadline)
+		var busy time.Duration
+		if c.sent {
+			busy = c.extra
+		}
+		l, err := b.awaitBusy(ctx, c.deadline, busy)
 		if err != nil {
 			if last != nil {
 				err = fmt.Errorf("%w; previous error: %w", err, last)
@@ -133,7 +140,7 @@ func (c *commit) settle(ctx context.Context, l *link) (*store.Outcome, error) {
 func (b *backend) applied(ctx context.Context, l *link, seq uint64) (applied, base uint64, r reply, err error) {
 	before := b.seenNow()
 	err = b.call(func(ctx context.Context) (err error) {
-		r, err = run(ctx, l.client, settleScript, []string{b.keys.meta}, []any{l.whose, b.field, seq})
+		r, err = run(ctx, l.client, settleScript, []string{b.keys.meta}, []any{l.whose, b.field, seq, b.clock.estimate()})
 		return err
 	})
 	if err != nil {
@@ -181,8 +188,8 @@ func (c *commit) done(l *link, base uint64, r reply) *store.Outcome {
 	if hard {
 		revision = base + uint64(len(c.u.Txs))
 	}
-	round := l.rounds.join()
-	out.Durable = func(ctx context.Context) error { return b.durable(ctx, l, round, revision) }
+	round, extra := l.rounds.join(), c.extra
+	out.Durable = func(ctx context.Context) error { return b.durable(ctx, l, round, revision, extra) }
 	return out
 }
 

@@ -90,7 +90,7 @@ func (b *backend) confirmOnce(l *link) error {
 	var n int64
 	millis := (b.o.CallTimeout * 4 / 5).Milliseconds()
 	err := b.call(func(ctx context.Context) error {
-		args := []any{l.whose, b.field, digits(l.confirmed.Load())}
+		args := []any{l.whose, b.field, digits(l.confirmed.Load()), b.clock.estimate()}
 		for _, whole := range []bool{false, true} {
 			pipe := l.client.Pipeline()
 			var mark, wait *redis.Cmd
@@ -149,7 +149,7 @@ func (b *backend) confirmOnce(l *link) error {
 // announce writes down what is confirmed, for the other hosts.
 func (b *backend) announce(l *link) {
 	err := b.call(func(ctx context.Context) error {
-		_, err := run(ctx, l.client, markScript, []string{b.keys.meta}, []any{l.whose, b.field, digits(l.confirmed.Load())})
+		_, err := run(ctx, l.client, markScript, []string{b.keys.meta}, []any{l.whose, b.field, digits(l.confirmed.Load()), b.clock.estimate()})
 		return err
 	})
 	if err != nil {
@@ -178,19 +178,22 @@ func (l *link) wait(ctx context.Context, r *round, within time.Duration) error {
 	}
 }
 
-// durable waits until a revision that was written or read through origin is confirmed.
-func (b *backend) durable(ctx context.Context, origin *link, r *round, revision uint64) error {
-	deadline := time.Now().Add(b.patience())
+// durable waits until a revision that was written or read through origin is confirmed. Connected
+// replicas get the extra time to receive a large write.
+func (b *backend) durable(ctx context.Context, origin *link, r *round, revision uint64, extra time.Duration) error {
+	start := time.Now()
+	deadline := start.Add(b.patience() + extra)
 	for l := origin; ; r = l.rounds.join() {
 		cause := l.wait(ctx, r, time.Until(deadline))
 		if cause == nil || cause == ctx.Err() { //nolint:errorlint // the engine compares it
 			return cause
 		}
-		if errors.Is(cause, errShort) || !time.Now().Before(deadline) {
+		receiving := time.Since(start) < extra && l.online.Load() >= int64(b.o.Replicas)
+		if errors.Is(cause, errShort) && !receiving || !time.Now().Before(deadline) {
 			return unconfirmed(cause)
 		}
 		var err error
-		l, err = b.follow(ctx, origin, revision, deadline)
+		l, err = b.follow(ctx, origin, revision, deadline, extra)
 		if errors.Is(err, errLost) {
 			return err
 		}

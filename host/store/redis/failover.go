@@ -64,8 +64,8 @@ func (l *link) inherits(origin *link, revision uint64) error {
 func (l *link) skipped(revision uint64) bool { return l.kept < revision && revision < l.first }
 
 // follow waits for the next link, and returns it if its server has inherited the revision.
-func (b *backend) follow(ctx context.Context, origin *link, revision uint64, deadline time.Time) (*link, error) {
-	l, err := b.await(ctx, deadline)
+func (b *backend) follow(ctx context.Context, origin *link, revision uint64, deadline time.Time, extra time.Duration) (*link, error) {
+	l, err := b.awaitBusy(ctx, deadline, extra)
 	if err != nil {
 		return nil, err
 	}

@@ -106,6 +106,9 @@ func (o *Options) clientOptions(addr, user, secretKey, secretFile string) (*redi
 		if err != nil {
 			return nil, &dialError{err}
 		}
+		if o.scaleTimeout {
+			c = scaleDeadlines(c)
+		}
 		return c, nil
 	}
 	return ro, nil

@@ -35,6 +35,7 @@ type found struct {
 	Hard       uint64 // newest hard revision
 	Confirmed  uint64 // newest hard revision that is known to be confirmed
 	Clock      uint64 // the store's clock, µs
+	Skew       uint64 // its lead over the server's, µs
 	Kept       uint64 // see store.Info
 	First      uint64
 	Adoption   *store.Adoption // that began the generation; nil = the first one

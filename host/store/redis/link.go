@@ -273,6 +273,7 @@ func (b *backend) inspectData(ctx context.Context, c redis.Cmdable) (f found, er
 			f.Damaged = fmt.Sprintf("field state of its generation record %s is malformed (%d bytes)", b.keys.meta, len(text))
 		}
 		f.ID, f.Master, f.Revision, f.Hard, f.Confirmed, f.Clock = s.id, s.runID, s.revision, s.hard, s.confirmed, s.clock
+		f.Skew = s.skew
 	}
 	if reason, ok := list[5].(string); ok {
 		a := &store.Adoption{Generation: f.Generation, Reason: reason}
@@ -311,6 +312,7 @@ func (b *backend) assess(p place, s *server) (durable bool) {
 	b.mu.Lock()
 	changed := b.durability != "" && b.durability != words
 	b.durability, b.usage = words, s.usage
+	b.serverSkew = time.Duration(s.found.Skew) * time.Microsecond
 	b.mu.Unlock()
 	if changed {
 		b.log.Warn("the server's durability has changed", "durability", words)

@@ -50,17 +50,22 @@ func (b *backend) ask(q *store.Query) (keys []string, args []any) {
 		keys = append(keys, b.keys.log(l.Log))
 		args = append(args, digits(l.From), l.Limit)
 	}
-	return keys, args
+	return keys, append(args, nil) // see runRead
+}
+
+// runRead fills in the arguments that differ between attempts, and runs the read script.
+func (b *backend) runRead(l *link, keys []string, args []any) (r reply, err error) {
+	err = b.call(func(ctx context.Context) (err error) {
+		args[0], args[len(args)-1] = l.whose, b.clock.estimate()
+		r, err = run(ctx, l.client, readScript, keys, args)
+		return err
+	})
+	return r, err
 }
 
 func (b *backend) readOnce(ctx context.Context, l *link, q *store.Query, keys []string, args []any) (*store.Answer, error) {
 	before := b.seenNow()
-	args[0] = l.whose
-	var r reply
-	err := b.call(func(ctx context.Context) (err error) {
-		r, err = run(ctx, l.client, readScript, keys, args)
-		return err
-	})
+	r, err := b.runRead(l, keys, args)
 	if err != nil {
 		b.trouble(l, err)
 		return nil, err

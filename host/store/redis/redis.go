@@ -57,8 +57,9 @@ type Options struct {
 	// Logger gets what happens to the server. nil: nothing is logged.
 	Logger hclog.Logger
 
-	// CallTimeout bounds one call to the server: 500 ms. A commit that was cut
-	// off is settled within four times as long.
+	// CallTimeout limits one call to the server. An interrupted commit is resolved within
+	// four times as long. The default is 500 ms plus a second for each MiB that the call
+	// transfers. An explicit value applies to calls of any size.
 	CallTimeout time.Duration
 
 	// Probe is how often the server is looked at: 500 ms. What was lost or went
@@ -67,6 +68,8 @@ type Options struct {
 
 	// Relist is how often each Watch fires without a notice: 30 s.
 	Relist time.Duration
+
+	scaleTimeout bool // CallTimeout is the default
 }
 
 func (o Options) withDefaults() (Options, error) {
@@ -74,7 +77,7 @@ func (o Options) withDefaults() (Options, error) {
 		o.Logger = hclog.NewNullLogger()
 	}
 	if o.CallTimeout <= 0 {
-		o.CallTimeout = 500 * time.Millisecond
+		o.CallTimeout, o.scaleTimeout = 500*time.Millisecond, true
 	}
 	if o.Probe <= 0 {
 		o.Probe = 500 * time.Millisecond
@@ -142,7 +145,9 @@ func (s *Store) Adopt(ctx context.Context, actor, reason string) error {
 }
 
 // Alarms describes the conditions that need an operator's attention although the store is usable.
-func (s *Store) Alarms() []string { return s.backend.losses.alarms() }
+func (s *Store) Alarms() []string {
+	return append(s.backend.losses.alarms(), s.backend.clockAlarms()...)
+}
 
 // ErrKnown means that the server holds what this host knows.
 var ErrKnown = errors.New("store: adopt: the server is consistent with this host; there is nothing to adopt")

@@ -246,12 +246,7 @@ func (b *backend) linkTo(ctx context.Context, p place, s *server) error {
 	l.candidates.Store(int64(max(p.replicas, s.attached)))
 	before := b.seenNow()
 	keys, args := b.ask(&store.Query{})
-	args[0] = l.whose
-	var r reply
-	err = b.call(func(ctx context.Context) (err error) {
-		r, err = run(ctx, l.client, readScript, keys, args)
-		return err
-	})
+	r, err := b.runRead(l, keys, args)
 	if err == nil && r.status != "OK" {
 		err = errMoved
 	}

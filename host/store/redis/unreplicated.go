@@ -41,7 +41,7 @@ func (b *backend) updateUnreplicated(ctx context.Context, fn func(tx store.Tx) e
 	}
 	deadline := time.Now().Add(b.patience())
 	for {
-		l, err := b.follow(ctx, origin, revision, deadline)
+		l, err := b.follow(ctx, origin, revision, deadline, 0)
 		if errors.Is(err, errLost) {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -77,7 +78,7 @@ func (t *Tokens) Create(ctx context.Context, actor string, req *donav1.CreateApi
 		if err := makeRoom(tx); err != nil {
 			return err
 		}
-		info.CreatedUnix = tx.Now().Unix()
+		info.CreatedUnix = time.Now().Unix()
 		info.ExpiresUnix = info.CreatedUnix + int64(cmp.Or(req.TtlSeconds, defaultTTLSeconds))
 		if err := store.Save(tx, tokenKey(info.Id), &statev1.ApiTokenState{Token: info, Hash: hash[:]}); err != nil {
 			return err
@@ -96,13 +97,23 @@ func (t *Tokens) Create(ctx context.Context, actor string, req *donav1.CreateApi
 	return &donav1.CreateApiTokenReply{Token: text, Info: info}, nil
 }
 
+// unexpired uses the host's clock, because the store's stays ahead after a step forward has been
+// corrected. Only a token that was created in the future, by such a clock, also expires by it.
+func unexpired(tx store.ReadTx, token *donav1.ApiToken) bool {
+	now := time.Now().Unix()
+	if token.GetCreatedUnix() > now {
+		now = max(now, tx.Now().Unix())
+	}
+	return now < token.GetExpiresUnix()
+}
+
 // makeRoom removes expired tokens and enforces the limit on the rest.
 func makeRoom(tx store.Tx) error {
 	entries, err := tx.Scan(tokenIndex, 0, store.MaxScore, 0)
 	if err != nil {
 		return err
 	}
-	for ; len(entries) > 0 && int64(entries[0].Score) <= tx.Now().Unix(); entries = entries[1:] {
+	for ; len(entries) > 0 && int64(entries[0].Score) <= time.Now().Unix(); entries = entries[1:] {
 		if err := remove(tx, entries[0].Member); err != nil {
 			return err
 		}
@@ -138,7 +149,7 @@ func (t *Tokens) List(ctx context.Context) (tokens []*donav1.ApiToken, err error
 			} else if err != nil {
 				return err
 			}
-			if state.Token.GetExpiresUnix() > tx.Now().Unix() {
+			if unexpired(tx, state.Token) {
 				tokens = append(tokens, state.Token)
 			}
 		}

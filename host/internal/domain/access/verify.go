@@ -69,7 +69,7 @@ func (t *Tokens) load(ctx context.Context, id string, hash tokenHash) (token *do
 			return err
 		}
 		token = nil
-		if subtle.ConstantTimeCompare(hash[:], state.Hash) == 1 && tx.Now().Unix() < state.Token.GetExpiresUnix() {
+		if subtle.ConstantTimeCompare(hash[:], state.Hash) == 1 && unexpired(tx, state.Token) {
 			token = state.Token
 		}
 		return nil
