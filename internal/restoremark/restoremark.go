@@ -7,13 +7,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/dodona-project/dodona/internal/dirowner"
 )
 
 const fileName = "restored"
 
 // Set marks a data directory.
 func Set(dir string) error {
-	f, err := os.OpenFile(filepath.Join(dir, fileName), os.O_CREATE|os.O_WRONLY, 0o600)
+	f, err := dirowner.Open(filepath.Join(dir, fileName))
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/dirowner"
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
@@ -86,7 +87,7 @@ func WriteFile(name string, data []byte) error {
 // that carries it stays.
 func Lock(dir string, timeout time.Duration) (unlock func() error, err error) {
 	path := filepath.Join(dir, lockName)
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := dirowner.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("store: lock: %w", err)
 	}

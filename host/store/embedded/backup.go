@@ -13,6 +13,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/backup"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/dirowner"
 )
 
 // restoreGap is what Restore adds to the revision, so that none that was issued
@@ -172,7 +173,10 @@ func withBackup(dir string, r io.Reader, needEmpty bool, use func(fresh *os.File
 			}
 		}
 	}
-	fresh, err := os.OpenFile(filepath.Join(dir, freshName), os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
+	if err := os.Remove(filepath.Join(dir, freshName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return info, err
+	}
+	fresh, err := dirowner.Open(filepath.Join(dir, freshName))
 	if err != nil {
 		return info, err
 	}

@@ -81,7 +81,10 @@ func damaged(path string, err error) error {
 	if errors.Is(err, store.ErrRefused) {
 		return err
 	}
-	return refuse("%s: %w; nothing was changed: restore a backup, or move the file elsewhere to start with an empty store", path, err)
+	if errors.Is(err, fs.ErrPermission) {
+		return refuse("%s: %w; nothing was changed: the data directory and its files must belong to the user that runs the host, so correct their owner with chown -R", path, err)
+	}
+	return refuse("%s: %w; nothing was changed: move the file elsewhere and restore a backup before you start the host again, because an empty store loses all weights, flags and quarantines", path, err)
 }
 
 func boltOptions() *bbolt.Options {

@@ -18,6 +18,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/dodona-project/dodona/internal/dirowner"
 )
 
 // Magic begins the archive.
@@ -186,7 +188,7 @@ func Extract(r *io.SectionReader, dataDir string) error {
 }
 
 func extractFile(name string, content io.Reader, modified time.Time) error {
-	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+	if err := dirowner.MkdirAll(filepath.Dir(name)); err != nil {
 		return err
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(name), ".restore.*")
@@ -194,6 +196,7 @@ func extractFile(name string, content io.Reader, modified time.Time) error {
 		return err
 	}
 	defer os.Remove(tmp.Name())
+	dirowner.Inherit(tmp)
 	want, err := digest(io.TeeReader(content, tmp))
 	if err := errors.Join(err, os.Chtimes(tmp.Name(), modified, modified), tmp.Sync(), tmp.Close()); err != nil {
 		return err

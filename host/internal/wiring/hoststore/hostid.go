@@ -14,10 +14,12 @@ import (
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
+const hostIDFile = "host.id"
+
 // loadHostID returns the ID that names this host in audit entries and leases. It is
 // generated once and kept in the data directory.
 func loadHostID(dataDir string) (string, error) {
-	name := filepath.Join(dataDir, "host.id")
+	name := filepath.Join(dataDir, hostIDFile)
 	text, err := textfile.ReadRaw(name)
 	if err == nil {
 		id := strings.TrimSpace(string(text))

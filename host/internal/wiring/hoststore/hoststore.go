@@ -8,6 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -29,6 +32,7 @@ import (
 // after a disk failure.
 func Open(c *config.Config, log hclog.Logger, fatal func(error)) (store.Store, error) {
 	if c.Store == "embedded" {
+		warnIfEmptied(c.DataDir, log)
 		s, err := embedded.Open(c.DataDir, embedded.Options{Logger: log, Fatal: fatal})
 		if err != nil {
 			return nil, err
@@ -42,6 +46,19 @@ func Open(c *config.Config, log hclog.Logger, fatal func(error)) (store.Store, e
 		return nil, err
 	}
 	return s, nil
+}
+
+// warnIfEmptied logs that a host has used the directory before, if its embedded store is missing.
+// It is no error, because scripts reset a host by deleting the file.
+func warnIfEmptied(dataDir string, log hclog.Logger) {
+	file := filepath.Join(dataDir, "store.db")
+	_, storeErr := os.Lstat(file)
+	_, idErr := os.Lstat(filepath.Join(dataDir, hostIDFile))
+	if errors.Is(storeErr, fs.ErrNotExist) && idErr == nil {
+		log.Warn("the store is missing from a data directory that was used before; starting with an empty one, "+
+			"which has no weights, flags or quarantines, so rolled-back variants can get traffic and running clients can reject its snapshots; "+
+			"if this is not intended, stop the host and restore a backup", "file", file)
+	}
 }
 
 // Options configure a Handle.
@@ -88,6 +105,7 @@ func (h *Handle) Loops(address string, caKeys func() []string) []loop.Loop {
 		loop.New("members", func(ctx context.Context) error { return h.Cluster.RunMembership(ctx, address, caKeys) }),
 		loop.New("adoptions", h.Cluster.RecordAdoptions),
 		loop.New("replicas", h.Cluster.RecordReplicas),
+		loop.New("clock", h.Cluster.WatchClock),
 	}
 	if h.Shared {
 		loops = append(loops, loop.New("store monitor", h.Cluster.Monitor.Run))
