@@ -9,9 +9,11 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/delivery"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/api/admission"
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/api/xds"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
+	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -36,6 +38,8 @@ type ControlPlane struct {
 	Alarms func() map[string][]string
 	// Evaluations runs checks without a rollout. Optional.
 	Evaluations *evaluation.Service
+	// Watchers remembers the callers that stops and drains wait for. Optional.
+	Watchers *watchers.Roster
 
 	Store    store.Store
 	Audit    *audit.Log
@@ -78,13 +82,17 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		return err
 	}
 	defer leave()
+	client := reporter(ctx).Name(req.ClientId)
 	sub, err := s.Feeds.Subscribe(req.Service, snapshot.Watcher{
-		Client: reporter(ctx).Name(req.ClientId), LastVersion: req.LastVersion, LastChecksum: req.LastChecksum, AcceptDelta: req.AcceptDelta,
+		Client: client, LastVersion: req.LastVersion, LastChecksum: req.LastChecksum, AcceptDelta: req.AcceptDelta,
 	})
 	if err != nil {
 		return err
 	}
-	return shutOut(ctx, s.Feeds.Serve(ctx, stream, sub))
+	leaveRoster := s.Watchers.Join(req.Service, client, req.LastVersion)
+	err = shutOut(ctx, s.Feeds.Serve(ctx, stream, sub))
+	leaveRoster(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
+	return err
 }
 
 func checkWatch(req *donav1.WatchConfigRequest) error {
@@ -128,6 +136,9 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 	}
 	for _, a := range applied {
 		s.Feeds.AppliedBusy(a.Service, by.Name(batch.ReporterId), a.Version, a.RejectedReason, busyEndpoints(a))
+		if a.RejectedReason == "" {
+			s.Watchers.Confirm(a.Service, by.Name(batch.ReporterId), a.Version)
+		}
 	}
 	return ack, nil
 }

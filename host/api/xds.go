@@ -103,7 +103,7 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 	}
 	caller, region := first.Node.Cluster, first.Node.Locality.GetRegion()
 	return s.xds.Serve(ctx, xds.Client{
-		Stream: stream, Feeds: s.Feeds, Actor: actor(ctx),
+		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx),
 		Authorize: func(ctx context.Context, name string, watch func(context.Context) error, deny func()) error {
 			return s.whileShared(ctx, &donav1.WatchConfigRequest{Service: name, CallerService: caller, CallerRegion: region}, watch, deny)
 		},
@@ -112,6 +112,7 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 			_ = s.Plane.RecordXDSCallers(ctx, map[string][]string{c.Service: {c.Actor}})
 		},
 		Revoked: func() bool { return errors.Is(context.Cause(ctx), admission.ErrRevoked) },
+		Closed:  func() bool { return admission.EndedByClient(ctx) },
 	}, first)
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
+	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/internal/state/flaghistory"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/internal/state/purge"
@@ -96,7 +97,7 @@ func deleteSettings(tx store.Tx, service string) error {
 			return err
 		}
 	}
-	if err := cmp.Or(tx.IndexDelete(pendingVariantsIndex, service), callers.Delete(tx, service)); err != nil {
+	if err := cmp.Or(tx.IndexDelete(pendingVariantsIndex, service), callers.Delete(tx, service), watchers.Delete(tx, service)); err != nil {
 		return err
 	}
 	return tx.IndexDelete(probedIndex, service)

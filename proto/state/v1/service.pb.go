@@ -1975,6 +1975,153 @@ func (x *CallerLog) GetOutage() *v1.Outage {
 	return nil
 }
 
+// watchers/<service>: the callers that watch the service on any host, or did so recently.
+// Best-effort. Each host replaces its own groups.
+type Watchers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Groups        []*WatcherGroup        `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Watchers) Reset() {
+	*x = Watchers{}
+	mi := &file_state_v1_service_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Watchers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Watchers) ProtoMessage() {}
+
+func (x *Watchers) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
+func (*Watchers) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Watchers) GetGroups() []*WatcherGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+// Callers of one host process that are in the same state.
+type WatcherGroup struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Host           string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Process        string                 `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`                                      // as in HostRecord
+	Clients        []uint32               `protobuf:"fixed32,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`                             // FNV-1a hashes of their names, sorted
+	WeightsVersion uint64                 `protobuf:"varint,4,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"` // the version of the weights that they have confirmed; 0 = none
+	StoreFirst     uint64                 `protobuf:"varint,5,opt,name=store_first,json=storeFirst,proto3" json:"store_first,omitempty"`             // the first revision since the store's last failover, when they did so
+	Missing        bool                   `protobuf:"varint,6,opt,name=missing,proto3" json:"missing,omitempty"`                                     // their watches ended, but they did not close them
+	SinceMs        int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                      // store clock, when they went missing or fell behind, or the process stopped; 0 = none of these
+	ReportsOnly    bool                   `protobuf:"varint,8,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`          // they send their reports to this host, but watch on another
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *WatcherGroup) Reset() {
+	*x = WatcherGroup{}
+	mi := &file_state_v1_service_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatcherGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatcherGroup) ProtoMessage() {}
+
+func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
+func (*WatcherGroup) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *WatcherGroup) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *WatcherGroup) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
+func (x *WatcherGroup) GetClients() []uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+func (x *WatcherGroup) GetWeightsVersion() uint64 {
+	if x != nil {
+		return x.WeightsVersion
+	}
+	return 0
+}
+
+func (x *WatcherGroup) GetStoreFirst() uint64 {
+	if x != nil {
+		return x.StoreFirst
+	}
+	return 0
+}
+
+func (x *WatcherGroup) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *WatcherGroup) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *WatcherGroup) GetReportsOnly() bool {
+	if x != nil {
+		return x.ReportsOnly
+	}
+	return false
+}
+
 var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
@@ -2169,7 +2316,19 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\tCallerLog\x12/\n" +
 	"\acallers\x18\x01 \x03(\v2\x15.dona.v1.CallerStatusR\acallers\x12.\n" +
 	"\x06errors\x18\x02 \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\x12'\n" +
-	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outageB\x96\x01\n" +
+	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outage\":\n" +
+	"\bWatchers\x12.\n" +
+	"\x06groups\x18\x01 \x03(\v2\x16.state.v1.WatcherGroupR\x06groups\"\xf8\x01\n" +
+	"\fWatcherGroup\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
+	"\aprocess\x18\x02 \x01(\tR\aprocess\x12\x18\n" +
+	"\aclients\x18\x03 \x03(\aR\aclients\x12'\n" +
+	"\x0fweights_version\x18\x04 \x01(\x04R\x0eweightsVersion\x12\x1f\n" +
+	"\vstore_first\x18\x05 \x01(\x04R\n" +
+	"storeFirst\x12\x18\n" +
+	"\amissing\x18\x06 \x01(\bR\amissing\x12\x19\n" +
+	"\bsince_ms\x18\a \x01(\x03R\asinceMs\x12!\n" +
+	"\freports_only\x18\b \x01(\bR\vreportsOnlyB\x96\x01\n" +
 	"\fcom.state.v1B\fServiceProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -2185,7 +2344,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -2213,60 +2372,63 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*PlanState)(nil),              // 23: state.v1.PlanState
 	(*Planning)(nil),               // 24: state.v1.Planning
 	(*CallerLog)(nil),              // 25: state.v1.CallerLog
-	nil,                            // 26: state.v1.EndpointState.LabelsEntry
-	nil,                            // 27: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 28: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 29: state.v1.VariantHistory.UpdatesEntry
-	(v1.Reason)(0),                 // 30: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 31: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0),  // 32: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 33: state.v1.Leftovers
-	(*v1.FlagRule)(nil),            // 34: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 35: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 36: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 37: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 38: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 39: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 40: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 41: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 42: dona.v1.SyncVariantsRequest
+	(*Watchers)(nil),               // 26: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 27: state.v1.WatcherGroup
+	nil,                            // 28: state.v1.EndpointState.LabelsEntry
+	nil,                            // 29: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 30: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 31: state.v1.VariantHistory.UpdatesEntry
+	(v1.Reason)(0),                 // 32: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 33: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0),  // 34: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 35: state.v1.Leftovers
+	(*v1.FlagRule)(nil),            // 36: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 37: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 38: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 39: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 40: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 41: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 42: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 43: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 44: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	30, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	31, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	26, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	32, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	33, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	28, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	27, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	31, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	29, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	33, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	15, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	28, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	29, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	30, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	31, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
 	0,  // 13: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	32, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	33, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	34, // 16: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	35, // 17: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	34, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	35, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	36, // 16: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	37, // 17: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
 	18, // 18: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
 	18, // 19: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	34, // 20: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	35, // 21: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	36, // 22: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	36, // 20: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	37, // 21: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	38, // 22: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
 	21, // 23: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	37, // 24: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	38, // 25: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	39, // 26: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	40, // 27: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	41, // 28: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	42, // 29: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	39, // 24: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	40, // 25: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	41, // 26: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	42, // 27: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	43, // 28: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	27, // 29: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	44, // 30: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2282,7 +2444,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
@@ -261,6 +262,8 @@ type countedConn struct {
 	net.Conn
 	peer *peerConn
 	once sync.Once
+
+	closedByPeer atomic.Bool
 }
 
 func (c *countedConn) Close() error {

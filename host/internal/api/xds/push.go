@@ -34,6 +34,9 @@ func (st *stream) push() error {
 		if applied || rejected != "" {
 			st.Feeds.Applied(t.service, t.client, t.version, rejected)
 		}
+		if applied && rejected == "" {
+			st.Watchers.Confirm(t.service, st.node, t.version)
+		}
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 
+	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -30,8 +31,9 @@ type Client struct {
 		SendMsg(any) error
 		RecvMsg(any) error
 	}
-	Feeds *snapshot.Feeds
-	Actor string
+	Feeds    *snapshot.Feeds
+	Watchers *watchers.Roster // optional
+	Actor    string
 	// Authorize runs watch, with a context that ends when the client loses access to the
 	// service, and calls deny whenever it has none. It returns on any other error.
 	Authorize func(ctx context.Context, service string, watch func(context.Context) error, deny func()) error
@@ -39,6 +41,8 @@ type Client struct {
 	Record func(context.Context, Caller)
 	// Revoked reports whether the client's identity has been revoked.
 	Revoked func() bool
+	// Closed reports whether the client has ended the stream itself. Watchers requires it.
+	Closed func() bool
 }
 
 // stream is the state of one ADS stream. Whichever goroutine changes it sends the update.
@@ -49,6 +53,7 @@ type stream struct {
 	fail   context.CancelCauseFunc
 	legacy bool
 	zone   string
+	node   string // its name in Watchers, which is the same on every host
 
 	mu      sync.Mutex
 	targets []*target
@@ -72,6 +77,7 @@ type watch struct {
 // as Serve does, which releases a blocked send or receive.
 func (s *Server) Serve(ctx context.Context, c Client, first *discoveryv3.DiscoveryRequest) error {
 	st := &stream{Client: c, server: s, legacy: isLegacy(first.GetNode().GetUserAgentVersion()), zone: first.GetNode().GetLocality().GetZone()}
+	st.node = "xds " + c.Actor + " " + first.GetNode().GetId()
 	st.ctx, st.fail = context.WithCancelCause(ctx)
 	st.blocked = time.AfterFunc(sendTimeout, func() {
 		st.fail(refusal.New(refusal.Exhausted, "the client has not read from this stream for %s", sendTimeout))

@@ -2,7 +2,9 @@ package xds
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,6 +83,14 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 		return err
 	}
 	defer sub.Close()
+	if st.Watchers != nil {
+		leave := st.Watchers.Join(t.service, st.node, watcher.LastVersion)
+		defer func() {
+			unsubscribed := ctx.Err() != nil && st.ctx.Err() == nil
+			halfClosed := errors.Is(context.Cause(st.ctx), io.EOF)
+			leave(unsubscribed || halfClosed || st.Closed())
+		}()
+	}
 	caller := Caller{t.service, st.Actor}
 	shared, first := st.server.join(caller)
 	defer st.server.leave(caller)
