@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
+	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/wiring/loop"
 	"github.com/dodona-project/dodona/host/internal/wiring/pluginadapter"
@@ -99,6 +100,7 @@ func (h *Host) wire() error {
 		Alarms: &h.alarms, Active: h.activeAlarms, Logger: h.log.Named("notify"), Registerer: h.metrics,
 	})
 	plane.FlagObserver = notifier
+	roster := watchers.New(st.Store, plane, st.Cluster)
 	var deployments *delivery.Controller
 	rollouts := rollout.New(rollout.Options{
 		Store: actions, Service: apply.RolloutPlane{Plane: plane}, Audit: st.Audit, Analyzer: rollout.OverPlugins(analyzers, analyzers.OwnVerdict), HostID: st.HostID,
@@ -107,6 +109,9 @@ func (h *Host) wire() error {
 			return deployments.RolloutEnded(tx, service, end)
 		},
 		CheckIdle: func(tx store.ReadTx, service string) error { return deployments.CheckIdle(tx, service) },
+
+		Heard:              p.sessions.Heard,
+		UnconfirmedCallers: roster.Unconfirmed,
 	})
 	h.metrics.MustRegister(rollouts.ServiceMetrics(c.MetricsMaxServices))
 	deployments = delivery.New(delivery.Options{
@@ -118,6 +123,7 @@ func (h *Host) wire() error {
 		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
 		Checks:   checks.Broker, Strategy: p.strategies.Validate, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
+		Watchers:    roster,
 		Alarms:      h.alarms.BySource,
 		Evaluations: &evaluation.Service{Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host},
 	}
@@ -162,6 +168,7 @@ func (h *Host) wire() error {
 		loop.New("supply", supplier.Run),
 		loop.New("reports", control.Reports.Run),
 		loop.New("callers", tracker.Run),
+		loop.New("watchers", roster.Run),
 		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
 	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
 		Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/api/authz"
@@ -18,8 +19,14 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// variantPoll is the interval at which changes are coalesced.
-const variantPoll = 100 * time.Millisecond
+const (
+	// variantPoll is the interval at which changes are coalesced.
+	variantPoll = 100 * time.Millisecond
+
+	// lastStopKey is written only so that a stop has a write for the replicas to confirm.
+	lastStopKey    = "stops/last"
+	confirmTimeout = 5 * time.Second
+)
 
 // variantsServer serves dona.v1.Variants. While there are watchers, one goroutine reads each
 // changed variant once for all of them.
@@ -155,6 +162,10 @@ func (s *variantsServer) refresh(ctx context.Context, key variantKey, f *variant
 		status, err = s.c.Rollouts.VariantStatus(tx, key.service, key.variant)
 		return err
 	})
+	alreadyTold := update == nil && f.last.GetStop() // no watcher is new
+	if err == nil && status.Stop && !alreadyTold {
+		status = s.confirmStop(ctx, key, status)
+	}
 	if err == nil && proto.Equal(status, f.last) {
 		status = f.last
 	} else if update == nil {
@@ -164,6 +175,27 @@ func (s *variantsServer) refresh(ctx context.Context, key variantKey, f *variant
 		update.status, update.err, f.last = status, err, status
 		close(update.ready)
 	}
+}
+
+// confirmStop decides about a stop again in a durable transaction. Replication is ordered, so
+// its success proves that a failover cannot undo anything that it read.
+func (s *variantsServer) confirmStop(ctx context.Context, key variantKey, unconfirmed *donav1.VariantStatus) *donav1.VariantStatus {
+	ctx, cancel := context.WithTimeout(store.WithPriority(ctx, store.Critical), confirmTimeout)
+	defer cancel()
+	var confirmed *donav1.VariantStatus
+	err := s.c.Store.Update(ctx, store.Hard, func(tx store.Tx) (err error) {
+		confirmed, err = s.c.Rollouts.VariantStatus(tx, key.service, key.variant)
+		if err != nil || !confirmed.Stop {
+			return err
+		}
+		return store.Save(tx, lastStopKey, timestamppb.New(tx.Now()))
+	})
+	if err == nil {
+		return confirmed
+	}
+	unconfirmed.Stop = false
+	unconfirmed.Reason += "; not stopped yet: the store has not confirmed the decision"
+	return unconfirmed
 }
 
 // claim takes a feed's next update if f.joined has the given value, and otherwise returns nil.

@@ -67,6 +67,11 @@ type Options struct {
 	CheckIdle func(tx store.ReadTx, service string) error
 	// LastRestore reports whether the data may be outdated. Optional.
 	LastRestore func(tx store.ReadTx) (cluster.Restore, error)
+	// Heard returns those of a service's registered endpoints that are known to be alive.
+	// If it is nil, all are.
+	Heard func(tx store.ReadTx, service string, ids []string) ([]string, error)
+	// UnconfirmedCallers counts the callers that may still use earlier weights. Optional.
+	UnconfirmedCallers func(tx store.ReadTx, service string) (int, error)
 }
 
 // End is how a rollout ended.

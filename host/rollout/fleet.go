@@ -121,16 +121,26 @@ func (c *Controller) addresses(tx store.ReadTx, service, variant string) (addres
 	if c.fleet == nil {
 		return nil, nil
 	}
-	policy, policyErr := c.fleet.Policy(tx, service)
-	endpoints, err := c.fleet.Instances(tx, service, variant)
-	regions := policy.GetResidency().GetAllowedRegions()
+	endpoints, err := c.eligibleEndpoints(tx, service, variant)
 	for _, e := range endpoints {
-		eligible := !e.GetDraining() && !e.GetOut() && (len(regions) == 0 || slices.Contains(regions, e.GetEndpoint().GetRegion()))
-		if host, port, err := net.SplitHostPort(e.GetEndpoint().GetAddress()); err == nil && eligible && len(addresses) < maxAddresses {
+		host, port, splitErr := net.SplitHostPort(e.GetEndpoint().GetAddress())
+		if splitErr == nil && len(addresses) < maxAddresses {
 			addresses = append(addresses, net.JoinHostPort(host, port)) // only IPv6 keeps its brackets
 		}
 	}
-	return addresses, cmp.Or(policyErr, err)
+	return addresses, err
+}
+
+// eligibleEndpoints lists a variant's healthy endpoints in the regions that residency allows.
+func (c *Controller) eligibleEndpoints(tx store.ReadTx, service, variant string) ([]*statev1.EndpointState, error) {
+	policy, policyErr := c.fleet.Policy(tx, service)
+	endpoints, err := c.fleet.Instances(tx, service, variant)
+	regions := policy.GetResidency().GetAllowedRegions()
+	endpoints = slices.DeleteFunc(endpoints, func(e *statev1.EndpointState) bool {
+		allowed := len(regions) == 0 || slices.Contains(regions, e.GetEndpoint().GetRegion())
+		return e.GetDraining() || e.GetOut() || !allowed
+	})
+	return endpoints, cmp.Or(policyErr, err)
 }
 
 // countCrashes counts the canary's crashes since a time. A lost connection counts

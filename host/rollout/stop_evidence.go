@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
+	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -16,19 +18,63 @@ import (
 // lastCallsValid is how long a variant's latest calls describe it, if no others follow.
 const lastCallsValid = 10 * time.Minute
 
-// decide applies the lifecycle rule to a variant whose standby timer has run for elapsed.
+// decide applies the lifecycle rule to a variant whose standby timer has run for elapsed. It
+// reads the costly evidence only if nothing else prevents a stop.
 func (c *Controller) decide(tx store.ReadTx, l *lineup, variant string, elapsed time.Duration) (lifecycle.Decision, error) {
 	s, v, err := c.stopEvidence(tx, l, variant)
-	if err == nil && v.Stage == lifecycle.Retiring && v.StandbyLeft <= elapsed { // flags are costly to read
-		v.Flags, err = c.variants.FlagsRoutingTo(tx, l.service, variant)
-	}
 	if err != nil {
+		return lifecycle.Decision{}, err
+	}
+	if d := lifecycle.Next(s, v, elapsed); !d.Stop {
+		return d, nil
+	}
+	var flagsErr, callersErr error // continuing after a cache miss lets a remote store batch the reads
+	if v.Stage == lifecycle.Retiring {
+		v.Flags, flagsErr = c.variants.FlagsRoutingTo(tx, l.service, variant)
+	}
+	if c.o.UnconfirmedCallers != nil {
+		s.UnconfirmedCallers, callersErr = c.o.UnconfirmedCallers(tx, l.service)
+	}
+	for i := range s.Variants {
+		err = cmp.Or(err, c.countHeard(tx, l.service, &s.Variants[i]))
+	}
+	if err := cmp.Or(flagsErr, callersErr, err); err != nil {
 		return lifecycle.Decision{}, err
 	}
 	return lifecycle.Next(s, v, elapsed), nil
 }
 
-// stopEvidence describes a variant, and the variants that serve in its place.
+// countHeard limits a successor's Heard and Regions to the endpoints that are known to be alive.
+// A synced endpoint sends no heartbeats, so its controller is trusted.
+func (c *Controller) countHeard(tx store.ReadTx, service string, v *lifecycle.Variant) error {
+	if c.o.Heard == nil {
+		return nil
+	}
+	endpoints, err := c.eligibleEndpoints(tx, service, v.Name)
+	if err != nil {
+		return err
+	}
+	var registered, regions []string
+	regionOf := map[string]string{}
+	for _, e := range endpoints {
+		if e.Source != "" {
+			regions = append(regions, e.Endpoint.Region)
+			continue
+		}
+		registered = append(registered, e.Endpoint.Id)
+		regionOf[e.Endpoint.Id] = e.Endpoint.Region
+	}
+	heard, err := c.o.Heard(tx, service, registered)
+	for _, id := range heard {
+		regions = append(regions, regionOf[id])
+	}
+	v.Heard = len(regions)
+	v.Regions = slices.DeleteFunc(v.Regions, func(region string) bool { return !slices.Contains(regions, region) })
+	return err
+}
+
+// stopEvidence describes a variant, and the variants that serve in its place. It assumes that
+// their eligible endpoints are alive, which decide checks before a stop.
 func (c *Controller) stopEvidence(tx store.ReadTx, l *lineup, variant string) (s lifecycle.Service, v lifecycle.Variant, err error) {
 	record := l.record(variant)
 	describe := func(name string) lifecycle.Variant {
@@ -37,11 +83,13 @@ func (c *Controller) stopEvidence(tx store.ReadTx, l *lineup, variant string) (s
 		err = cmp.Or(err, regionsErr, callsErr)
 		latest, _ := calls.latest(2 * minBaseline)
 		return lifecycle.Variant{
-			Name: name, Stage: l.stage(name), Eligible: l.eligible[name], Regions: regions, FailureRate: latest.value(),
+			Name: name, Stage: l.stage(name), Eligible: l.eligible[name], Heard: l.eligible[name], Regions: regions, FailureRate: latest.value(),
 			Failing: record.GetFailingSuccessor() == name || latest.value() > max(record.GetFailureLimit(), defaultFailureLimit),
 		}
 	}
 	s.Unconfirmed = l.unconfirmed()
+	// Replicas can be connected and still be behind, so a stop also requires a durable write.
+	s.Replicated = !strings.HasPrefix(c.o.Store.Info().State, replication.State)
 	for _, name := range l.successors(variant) {
 		s.Variants = append(s.Variants, describe(name))
 	}

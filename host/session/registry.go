@@ -86,6 +86,8 @@ type Registry struct {
 	first  atomic.Uint64 // Info().First of the store at the last sweep
 	signed int64         // store clock of the last sign, in ms; the sweep's
 
+	startRevision atomic.Uint64 // the store's revision at Start
+
 	storeDown atomic.Bool  // the last sweep could not read the store
 	storeBack atomic.Int64 // store clock, in ms, when a sweep could read it again
 	started   atomic.Bool

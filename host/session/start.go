@@ -20,6 +20,7 @@ func (r *Registry) Start(ctx context.Context) error {
 	err := r.store.View(ctx, func(tx store.ReadTx) error {
 		clear(scopes)
 		now = tx.Now().UnixMilli()
+		r.startRevision.Store(tx.Revision())
 		seen := make(map[string]bool)
 		for from := uint64(0); ; {
 			entries, err := tx.Scan(leaseIndex, from, store.MaxScore, store.MaxScan)

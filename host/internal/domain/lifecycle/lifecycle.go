@@ -1,5 +1,9 @@
 // Package lifecycle decides when a variant retires and when its instances may stop. It is
 // pure: package rollout reads the evidence, and acts on the decision.
+//
+// A stop cannot be undone, so it requires evidence that is positive, fresh and replicated:
+// the decision is on the required replicas, the successors' endpoints have been heard from,
+// and the known callers have confirmed the weights.
 package lifecycle
 
 import (
@@ -25,6 +29,9 @@ const (
 // AwaitsConfirmation is the reason that nothing stops after a restore.
 const AwaitsConfirmation = "the store was restored and may be outdated; check dona status, then run dona store release"
 
+// AwaitsReplicas is the reason that nothing stops while a failover could undo the decision.
+const AwaitsReplicas = "the store's replicas have not confirmed the decision"
+
 // brokenRate is the failure rate at which a variant is of no use as a fallback.
 const brokenRate = 0.9
 
@@ -33,7 +40,8 @@ type Variant struct {
 	Name  string
 	Stage Stage
 
-	Eligible    int      // healthy endpoints in contact with a host
+	Eligible    int      // endpoints that are listed as healthy
+	Heard       int      // of those, the ones heard from since the last failover or host start
 	Unlisted    int      // other endpoints that may be serving
 	Regions     []string // of the eligible endpoints
 	FailureRate float64  // of its latest calls; 0 without any
@@ -49,8 +57,10 @@ type Variant struct {
 
 // Service is what would remain if a variant stopped.
 type Service struct {
-	Unconfirmed bool // the state was restored, so it may be outdated
-	Variants    []Variant
+	Unconfirmed        bool // the state was restored, so it may be outdated
+	Replicated         bool // the required replicas have the state
+	UnconfirmedCallers int  // known callers that may still route by earlier weights
+	Variants           []Variant
 }
 
 // Decision is what happens to a variant.
@@ -68,32 +78,44 @@ func Next(s Service, v Variant, elapsed time.Duration) Decision {
 	if v.Stage != Retiring && v.Stage != Retired && v.Stage != Quarantined {
 		return d
 	}
-	if d.Blocker = s.blocker(v, d.StandbyLeft == 0); d.Blocker != "" {
+	due := v.Stage != Retiring || d.StandbyLeft == 0
+	d.Blocker = s.blocker(v, due)
+	if d.Blocker != "" || !due {
 		return d
 	}
-	if v.Stage == Retiring && d.StandbyLeft == 0 {
+	if v.Stage == Retiring {
 		d.Stage = Retired
 	}
-	d.Stop = d.Stage != Retiring
+	d.Stop = true
 	return d
 }
 
+// blocker explains why a variant must keep running. due means that no standby time is left.
 func (s Service) blocker(v Variant, due bool) string {
+	retiresNow := due && v.Stage == Retiring
+	useless := v.Eligible+v.Unlisted == 0 || v.FailureRate >= brokenRate
 	switch {
 	case s.Unconfirmed:
 		return AwaitsConfirmation
+	case !s.Replicated:
+		return AwaitsReplicas
 	case v.Fallback:
 		return "it takes over if the stable variant cannot serve"
-	case v.Stage == Quarantined && (v.Eligible+v.Unlisted == 0 || v.FailureRate >= brokenRate):
+	case v.Stage == Quarantined && useless:
 		return "" // stable cannot be worse
-	case v.Stage == Retiring && due && v.Rolling && v.Eligible > 0:
+	case retiresNow && v.Rolling && v.Eligible > 0:
 		return "the rolling update has not replaced all of its endpoints"
 	}
 	if reason := s.Shortfall(v); reason != "" {
 		return reason
 	}
-	if v.Stage == Retiring && due && len(v.Flags) > 0 {
+	switch {
+	case retiresNow && len(v.Flags) > 0:
 		return "flags route to it: " + strings.Join(v.Flags, ", ")
+	case due && s.UnconfirmedCallers == 1:
+		return "1 caller has not confirmed the weights"
+	case due && s.UnconfirmedCallers > 1:
+		return fmt.Sprintf("%d callers have not confirmed the weights", s.UnconfirmedCallers)
 	}
 	return ""
 }
@@ -107,13 +129,15 @@ func (s Service) Shortfall(v Variant) string {
 			continue
 		case successor.Eligible == 0:
 			return successor.Name + " has no eligible endpoint"
+		case successor.Heard == 0:
+			return "no endpoint of " + successor.Name + " has sent a recent heartbeat"
 		case !successor.Failing, v.ForcedOut:
 		case successor.Stage == Canary:
 			continue // its rollout decides about it, but it replaces nothing
 		case v.Stage != Quarantined || v.FailureRate < successor.FailureRate:
 			return successor.Name + " is failing requests"
 		}
-		have += successor.Eligible
+		have += successor.Heard
 		uncovered = slices.DeleteFunc(uncovered, func(region string) bool { return slices.Contains(successor.Regions, region) })
 	}
 	switch need := ((v.Eligible+v.Unlisted)*v.MinCapacityPercent + 99) / 100; {

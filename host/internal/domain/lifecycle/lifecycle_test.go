@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -8,32 +9,62 @@ import (
 	"time"
 )
 
-// fleet is a model in which instances obey every decision immediately.
+// fleet is a model in which instances obey every decision immediately. Service is what the store
+// records, which a failover can take back. alive is what really runs.
 type fleet struct {
 	Service
 	random *rand.Rand
+
+	alive      map[string]int // working endpoints, listed or not
+	replica    []Variant      // what a failover would restore
+	callerUses string         // the variant to which a cut-off caller sends its requests, or ""
+
+	// distort changes the evidence before a decision, to check that the model notices.
+	distort func(*Service)
+}
+
+func newFleet(seed uint64, distort func(*Service)) *fleet {
+	f := &fleet{random: rand.New(rand.NewPCG(seed, 0)), alive: map[string]int{}, distort: distort}
+	f.Replicated = true
+	f.Variants = []Variant{{Name: "v0", Stage: Serving}}
+	f.start(&f.Variants[0], 2)
+	f.replica = slices.Clone(f.Variants)
+	return f
+}
+
+func (f *fleet) start(v *Variant, endpoints int) {
+	v.Eligible += endpoints
+	v.Heard += endpoints
+	f.alive[v.Name] += endpoints
 }
 
 // disturb applies one release, fault or operator action.
 func (f *fleet) disturb() {
 	v := &f.Variants[f.random.IntN(len(f.Variants))]
-	switch f.random.IntN(10) {
+	switch f.random.IntN(15) {
 	case 0:
-		f.replaceServing(Retiring)
-		f.Variants = append(f.Variants, Variant{Name: fmt.Sprint("v", len(f.Variants)), Stage: Serving, Eligible: 1 + f.random.IntN(3)})
-	case 1:
+		if f.Replicated { // a promotion requires the replicas
+			f.replaceServing(Retiring)
+			f.Variants = append(f.Variants, Variant{Name: fmt.Sprint("v", len(f.Variants)), Stage: Serving})
+			f.start(&f.Variants[len(f.Variants)-1], 1+f.random.IntN(3))
+		}
+	case 1: // a rollback does not
 		if v.Stage == Retiring || v.Stage == Retired {
 			f.replaceServing(Quarantined)
-			v.Stage, v.ForcedOut = Serving, false
+			v.Stage = Serving
+			v.ForcedOut = false
 		}
 	case 2, 3: // an instance starts, as after a reboot
-		v.Eligible++
+		f.start(v, 1)
 	case 4:
-		v.Eligible = max(0, v.Eligible-1)
-	case 5:
-		v.Eligible, v.Unlisted = 0, v.Eligible+v.Unlisted
+		if v.Heard > 0 {
+			f.start(v, -1)
+		}
+	case 5: // its endpoints lose contact with the hosts
+		v.Unlisted += v.Eligible
+		v.Eligible, v.Heard = 0, 0
 	case 6:
-		v.Eligible, v.Unlisted = v.Eligible+v.Unlisted, 0
+		f.reconnect(v)
 	case 7:
 		v.FailureRate = []float64{0, 0, 0.6, 1}[f.random.IntN(4)]
 		v.Failing = v.FailureRate > 0
@@ -41,6 +72,39 @@ func (f *fleet) disturb() {
 		f.Unconfirmed = f.random.IntN(3) == 0
 	case 9:
 		v.ForcedOut = v.Stage != Serving && f.random.IntN(4) == 0
+	case 10:
+		f.Replicated = !f.Replicated
+	case 11:
+		f.failOver()
+	case 12: // the hosts restart, and keep the leases of v, which has died meanwhile
+		f.forgetHeartbeats()
+		f.alive[v.Name] = 0
+	case 13:
+		f.callerUses = f.serving().Name
+	case 14:
+		f.callerUses = ""
+	}
+}
+
+// reconnect brings a variant's leases up to date: its instances send heartbeats, and dead ones expire.
+func (f *fleet) reconnect(v *Variant) {
+	v.Eligible, v.Heard, v.Unlisted = f.alive[v.Name], f.alive[v.Name], 0
+}
+
+// failOver loses the stages and leases that were written without replicas.
+func (f *fleet) failOver() {
+	for i, old := range f.replica {
+		v := &f.Variants[i]
+		v.Stage, v.StandbyLeft, v.ForcedOut = old.Stage, old.StandbyLeft, old.ForcedOut
+		v.Eligible, v.Unlisted = old.Eligible, old.Unlisted
+	}
+	f.forgetHeartbeats()
+	f.Replicated = true
+}
+
+func (f *fleet) forgetHeartbeats() {
+	for i := range f.Variants {
+		f.Variants[i].Heard = 0
 	}
 }
 
@@ -53,60 +117,123 @@ func (f *fleet) serving() *Variant {
 	return &f.Variants[slices.IndexFunc(f.Variants, func(v Variant) bool { return v.Stage == Serving })]
 }
 
-// working is the size of the largest variant that serves without failures.
+// working is the size of the largest variant that serves without failures. Instances that a
+// failover has removed from the store do not count until they have registered again.
 func (f *fleet) working() (most int) {
 	for _, v := range f.Variants {
 		if !v.Failing {
-			most = max(most, v.Eligible+v.Unlisted)
+			most = max(most, min(f.alive[v.Name], v.Eligible+v.Unlisted))
 		}
 	}
 	return most
 }
 
+func (f *fleet) evidence() Service {
+	s := f.Service
+	s.Variants = slices.Clone(s.Variants)
+	if f.callerUses != "" && f.callerUses != f.serving().Name {
+		s.UnconfirmedCallers = 1
+	}
+	f.distort(&s)
+	return s
+}
+
 func (f *fleet) tick() (stops int, err error) {
 	for i := range f.Variants {
-		v, before := &f.Variants[i], f.working()
-		d := Next(f.Service, *v, time.Second)
-		if d.Stage != v.Stage && (v.Stage != Retiring || d.Stage != Retired || v.StandbyLeft > time.Second) {
+		if f.Replicated {
+			f.replica = slices.Clone(f.Variants)
+		}
+		v := &f.Variants[i]
+		d := Next(f.evidence(), *v, time.Second)
+		due := v.Stage == Retiring && v.StandbyLeft <= time.Second
+		if d.Stage != v.Stage && (!due || d.Stage != Retired) {
 			return 0, fmt.Errorf("%+v moved to stage %d", *v, d.Stage)
 		}
-		if v.Stage = d.Stage; d.Blocker == "" {
+		v.Stage = d.Stage
+		if d.Blocker == "" {
 			v.StandbyLeft = d.StandbyLeft
 		}
 		if !d.Stop || v.Eligible+v.Unlisted == 0 {
 			continue
 		}
 		stopped := *v
-		v.Eligible, v.Unlisted, stops = 0, 0, stops+1
-		if f.Unconfirmed || v.Stage == Serving || !v.ForcedOut && f.working() < before {
-			return 0, fmt.Errorf("stopped %+v beside %+v", stopped, f.Service)
+		if err := f.stop(i); err != nil {
+			return 0, fmt.Errorf("stopped %+v beside %+v: %w", stopped, f.Service, err)
+		}
+		stops++
+	}
+	return stops, nil
+}
+
+// stop ends a variant's instances, and returns the harm that this does.
+func (f *fleet) stop(i int) error {
+	v := &f.Variants[i]
+	before := f.working()
+	worked := f.alive[v.Name] > 0 && !v.Failing
+	v.Eligible, v.Heard, v.Unlisted = 0, 0, 0
+	f.alive[v.Name] = 0
+	switch {
+	case f.Unconfirmed, v.Stage == Serving:
+		return errors.New("it may be required")
+	case f.replica[i].Stage == Serving:
+		return errors.New("a failover would give it the traffic")
+	case worked && f.callerUses == v.Name:
+		return errors.New("a caller still uses it")
+	case !v.ForcedOut && f.working() < before:
+		return errors.New("working capacity was lost")
+	}
+	return nil
+}
+
+// explore runs seeded histories, and returns the first harm.
+func explore(distort func(*Service)) (stops int, err error) {
+	for seed := range uint64(2000) {
+		f := newFleet(seed, distort)
+		for step := range 64 {
+			if step < 60 {
+				f.disturb()
+			} else { // the faults have ended
+				f.Unconfirmed, f.Replicated, f.callerUses = false, true, ""
+				*f.serving() = Variant{Name: "good", Stage: Serving}
+				f.start(f.serving(), 100)
+			}
+			n, err := f.tick()
+			if err != nil {
+				return 0, fmt.Errorf("seed %d, step %d: %w", seed, step, err)
+			}
+			stops += n
+		}
+		for _, v := range f.Variants {
+			if v.Stage != Serving && v.Eligible+v.Unlisted > 0 {
+				return 0, fmt.Errorf("seed %d: %+v never stopped", seed, v)
+			}
 		}
 	}
 	return stops, nil
 }
 
 func TestStopsNeverReduceWorkingCapacity(t *testing.T) {
-	total := 0
-	for seed := range uint64(2000) {
-		f := &fleet{Service{Variants: []Variant{{Name: "v0", Stage: Serving, Eligible: 2}}}, rand.New(rand.NewPCG(seed, 0))}
-		for step := range 64 {
-			if step < 60 {
-				f.disturb()
-			} else { // the faults have ended
-				f.Unconfirmed, *f.serving() = false, Variant{Name: "good", Stage: Serving, Eligible: 100}
-			}
-			stops, err := f.tick()
-			if total += stops; err != nil {
-				t.Fatalf("seed %d, step %d: %v", seed, step, err)
-			}
-		}
-		for _, v := range f.Variants {
-			if v.Stage != Serving && v.Eligible+v.Unlisted > 0 {
-				t.Fatalf("seed %d: %+v never stopped", seed, v)
-			}
-		}
+	stops, err := explore(func(*Service) {})
+	if err != nil {
+		t.Fatal(err)
 	}
-	if total < 2000 {
-		t.Errorf("the model made only %d stops", total)
+	if stops < 2000 {
+		t.Errorf("the model made only %d stops", stops)
+	}
+}
+
+func TestEachKindOfEvidenceIsRequired(t *testing.T) {
+	for name, distort := range map[string]func(*Service){
+		"lost writes":     func(s *Service) { s.Replicated = true },
+		"cut-off callers": func(s *Service) { s.UnconfirmedCallers = 0 },
+		"stale leases": func(s *Service) {
+			for i := range s.Variants {
+				s.Variants[i].Heard = s.Variants[i].Eligible
+			}
+		},
+	} {
+		if _, err := explore(distort); err == nil {
+			t.Errorf("the model finds no harm if %s are ignored", name)
+		}
 	}
 }
