@@ -34,7 +34,9 @@ var errNotWithdrawn = errors.New("the endpoint is still in service; check whethe
 //
 // Only ctx limits the wait for calls in flight, so give it a deadline. An unreachable
 // host, or a client that does not confirm the change, is skipped after 5 s. If a host is
-// too old to report drain progress, the wait is a fixed 2 s.
+// too old to report drain progress, the wait is a fixed 2 s. Clients that have just lost
+// their connection, as in a host outage, get up to three quarters of the time until the
+// deadline to return.
 //
 // It returns an error if ctx is done or no host confirmed the withdrawal. The
 // registration keeps draining in either case.
@@ -60,6 +62,10 @@ func (r *Registration) DrainAndWait(ctx context.Context) error {
 func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 	var last *donav1.DrainStatus // nil until the endpoint is withdrawn
 	giveUp := time.Now().Add(drainGrace)
+	missingUntil := reconnectDeadline(ctx)
+	announce := sync.OnceFunc(func() {
+		r.client.opts.log.Info("waiting for clients to reconnect", "endpoint", r.endpoint.ID, "host", h.address, "missing_clients", last.GetMissingClients())
+	})
 	for {
 		st, err := r.drainStatus(ctx, h)
 		switch {
@@ -79,6 +85,10 @@ func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 				giveUp = time.Now().Add(drainGrace)
 			}
 			last = st
+			if st.MissingClients > 0 && time.Until(missingUntil) > drainGrace {
+				announce()
+				giveUp = time.Now().Add(drainGrace)
+			}
 		}
 		if backoff.Sleep(ctx, drainPoll) != nil {
 			if last == nil {
@@ -91,6 +101,16 @@ func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 			return err
 		}
 	}
+}
+
+// reconnectDeadline returns how long to wait for missing clients. It leaves part of the time for
+// stopping the server, which often shares ctx. Without a deadline, they get no extra time.
+func reconnectDeadline(ctx context.Context) time.Time {
+	deadline, limited := ctx.Deadline()
+	if !limited {
+		return time.Now()
+	}
+	return deadline.Add(-time.Until(deadline) / 4)
 }
 
 func (r *Registration) drainStatus(ctx context.Context, h *host) (*donav1.DrainStatus, error) {

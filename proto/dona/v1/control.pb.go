@@ -1229,6 +1229,9 @@ type DrainStatus struct {
 	Withdrawn      bool                   `protobuf:"varint,1,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`                                 // the current snapshot routes no new calls to the endpoint
 	PendingClients uint32                 `protobuf:"varint,2,opt,name=pending_clients,json=pendingClients,proto3" json:"pending_clients,omitempty"` // clients that have not confirmed such a snapshot
 	BusyClients    uint32                 `protobuf:"varint,3,opt,name=busy_clients,json=busyClients,proto3" json:"busy_clients,omitempty"`          // clients with calls still in flight to the endpoint
+	// Of the pending clients, those of any host that lost their watch without closing it and
+	// have not reconnected. Each counts for two minutes.
+	MissingClients uint32 `protobuf:"varint,4,opt,name=missing_clients,json=missingClients,proto3" json:"missing_clients,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1280,6 +1283,13 @@ func (x *DrainStatus) GetPendingClients() uint32 {
 func (x *DrainStatus) GetBusyClients() uint32 {
 	if x != nil {
 		return x.BusyClients
+	}
+	return 0
+}
+
+func (x *DrainStatus) GetMissingClients() uint32 {
+	if x != nil {
+		return x.MissingClients
 	}
 	return 0
 }
@@ -8064,11 +8074,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x15GetDrainStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
-	"endpointId\"w\n" +
+	"endpointId\"\xa0\x01\n" +
 	"\vDrainStatus\x12\x1c\n" +
 	"\twithdrawn\x18\x01 \x01(\bR\twithdrawn\x12'\n" +
 	"\x0fpending_clients\x18\x02 \x01(\rR\x0ependingClients\x12!\n" +
-	"\fbusy_clients\x18\x03 \x01(\rR\vbusyClients\"H\n" +
+	"\fbusy_clients\x18\x03 \x01(\rR\vbusyClients\x12'\n" +
+	"\x0fmissing_clients\x18\x04 \x01(\rR\x0emissingClients\"H\n" +
 	"\vRegisterAck\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\tR\aleaseId\x12\x1e\n" +
 	"\n" +
