@@ -34,6 +34,22 @@ func TestDisablingAFlagThatAFileDisabled(t *testing.T) {
 	g.expectKillSwitch()
 }
 
+func TestRevertAfterARepeatedDisableUndoesTheLastEdit(t *testing.T) {
+	g := newGitops(t)
+	g.apply(flagFile("type: bool, percent: 50, disabled: true"))
+	g.apply(disablingFile)
+	g.disable()
+	_, err := donav1.NewFlagsClient(g.conn).RevertFlag(ctx(t), &donav1.RevertFlagRequest{Service: "web", Flag: "f"})
+	fatal(t, err)
+	if got := g.storedFlag().RolloutPercent; got != 50 {
+		t.Errorf("reverted to %d%%, want 50%%", got)
+	}
+	if report, err := g.admin.CheckStore(ctx(t), &donav1.CheckStoreRequest{}); err != nil || len(report.Problems) > 0 {
+		t.Errorf("store check: %v, %v", report, err)
+	}
+	g.expectKillSwitch()
+}
+
 func TestEditsLeaveADisabledFlagToItsFile(t *testing.T) {
 	g := newGitops(t)
 	g.apply(disablingFile)

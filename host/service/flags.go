@@ -184,6 +184,14 @@ func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav
 			Rule: req.Rule, Info: cmp.Or(req.Info, old.Info), ChangedMs: tx.Now().UnixMilli(), LastChange: max(old.LastChange, history.Latest(key)) + 1,
 			DisabledByFile: req.Rule.Disabled && req.DisabledByFile,
 		}
+		sameDefinition := !req.Delete && proto.Equal(old.Rule, next.Rule) && sameInfo(old.Info, next.Info)
+		if sameDefinition && old.DisabledByFile { // it becomes a kill switch, which leaves nothing to revert
+			next.ChangedMs, next.LastChange = old.ChangedMs, old.LastChange
+			if err := p.putFlag(tx, actor, old, next, corrupt); err != nil {
+				return err
+			}
+			continue
+		}
 		edit, write := FlagEdit{Action: cmp.Or(action, "update"), Reason: req.Reason, Before: old.Rule, After: req.Rule}, p.putFlag
 		if corrupt {
 			edit.Before = &donav1.FlagRule{Service: service, Flag: key}
@@ -204,7 +212,7 @@ func (p *Plane) writeFlags(tx store.Tx, actor, action string, requests ...*donav
 		}
 		edits = append(edits, edit)
 	}
-	if err := history.Trim(tx); err != nil || p.FlagObserver == nil {
+	if err := history.Trim(tx); err != nil || p.FlagObserver == nil || len(edits) == 0 {
 		return err
 	}
 	return p.FlagObserver.FlagsChanged(tx, service, actor, edits)
