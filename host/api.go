@@ -32,6 +32,7 @@ func (h *Host) apiOptions() api.Options {
 func (h *Host) openAPI(control *api.ControlPlane, checks *check.Broker, egress *pool.Pool, tokens *rest.Tokens) error {
 	o := h.apiOptions()
 	o.HostAdmin.Sessions, o.HostAdmin.Archive = control.Sessions, control.Attester.Archive
+	o.HostAdmin.Operate.Release = h.releaseStore(control)
 	o.ControlPlane, o.Checkers = control, &api.CheckerControlPlane{Tasks: checks, Stopping: h.stopping}
 	o.Workers, o.PoolAdmin = &api.WorkerControlPlane{Fleet: egress, Stopping: h.stopping}, &api.PoolAdmin{Pool: egress}
 	o.Published, o.Monitor = egress.Environment, h.store.Cluster.Monitor
