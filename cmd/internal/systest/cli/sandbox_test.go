@@ -75,11 +75,6 @@ func (s *sandbox) start(name, format string, args ...any) *process {
 	return &process{s.Background(name, format, args...).Process, s}
 }
 
-func (s *sandbox) expectNoProcesses() {
-	s.Helper()
-	s.ExpectNoProcesses()
-}
-
 func (s *sandbox) startHost(args string) *process {
 	s.Helper()
 	return &process{s.StartHost(args).Process, s}

@@ -136,7 +136,7 @@ func (s *Sandbox) Sh(format string, args ...any) string {
 func (s *Sandbox) MustPrint(code int, text, script string) {
 	s.Helper()
 	cmd := s.Command(script)
-	out, _ := cmd.CombinedOutput() //nolint:errcheck // the exit code is checked below
+	out, _ := cmd.CombinedOutput() // the exit code is checked below
 	if got := cmd.ProcessState.ExitCode(); got != code || !strings.Contains(string(out), text) {
 		s.Errorf("%s: exit %d, want %d and %q:\n%s", script, got, code, text, out)
 	}

@@ -50,7 +50,7 @@ func (s *Sandbox) RunBlocks(page, text string) {
 	p := s.Background("walkthrough", "bash -e walkthrough.sh")
 	if group := p.PID(); group != 0 {
 		p.Wait()
-		_ = syscall.Kill(-group, syscall.SIGKILL) //nolint:errcheck // fails unless the script left background jobs
+		_ = syscall.Kill(-group, syscall.SIGKILL) // fails unless the script left background jobs
 	}
 	p.ExpectExit(0)
 	s.Log(p.Output())
