@@ -22,32 +22,41 @@ type Cluster struct {
 	Bundle   string // the trust bundle file
 	Operator *Link  // used by Dona
 	relayed  bool
+	storeURL func(host string) string // only from StartClusterAt
 }
 
 // StartCluster starts Redis and the named hosts as the operations guide does.
 // settings is YAML that is appended to each host's generated configuration.
 func (s *System) StartCluster(settings string, names ...string) *Cluster {
 	s.t.Helper()
-	return s.startCluster(s.StartRedis(), false, settings, names)
+	return s.startCluster(&Cluster{Redis: s.StartRedis()}, settings, names)
 }
 
 // StartRelayedCluster is StartCluster with each host's Store and Peers relays, for tests that
 // cut those connections. Relays run in the test's process, so a busy test makes the store time out.
 func (s *System) StartRelayedCluster(settings string, names ...string) *Cluster {
 	s.t.Helper()
-	return s.startCluster(s.StartRedis(), true, settings, names)
+	return s.startCluster(&Cluster{Redis: s.StartRedis(), relayed: true}, settings, names)
 }
 
 // StartClusterOn is StartCluster on a running server, or for one host with the embedded store
 // if redis is nil.
 func (s *System) StartClusterOn(redis *Redis, settings string, names ...string) *Cluster {
 	s.t.Helper()
-	return s.startCluster(redis, false, settings, names)
+	return s.startCluster(&Cluster{Redis: redis}, settings, names)
 }
 
-func (s *System) startCluster(redis *Redis, relayed bool, settings string, names []string) *Cluster {
+// StartClusterAt is StartCluster on a running store without a password, such as a group of
+// Sentinels. storeURL returns its URL for each host.
+func (s *System) StartClusterAt(storeURL func(host string) string, settings string, names ...string) *Cluster {
 	s.t.Helper()
-	c := &Cluster{System: s, Redis: redis, Admin: s.Path(names[0], "admin/operator"), relayed: relayed}
+	return s.startCluster(&Cluster{storeURL: storeURL}, settings, names)
+}
+
+func (s *System) startCluster(c *Cluster, settings string, names []string) *Cluster {
+	s.t.Helper()
+	c.System = s
+	c.Admin = s.Path(names[0], "admin/operator")
 	c.Bundle = filepath.Join(c.Admin, "bundle.pem")
 	for _, name := range names {
 		c.Hosts = append(c.Hosts, c.startHost(name, settings))
@@ -69,6 +78,10 @@ func (c *Cluster) startHost(name, settings string) *Host {
 		}
 		h.Flags = []string{"--grpc-advertise", advertised}
 		args = append(args, "--store", "redis://"+store, "--redis-password-file", c.Write(name+".password", RedisPassword))
+	}
+	if c.storeURL != nil {
+		h.Flags = []string{"--grpc-advertise", h.GRPC}
+		args = append(args, "--store", c.storeURL(name))
 	}
 	if len(c.Hosts) > 0 {
 		args = append(args, "--join", c.Hosts[0].DataDir)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	"github.com/dodona-project/dodona/internal/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
@@ -79,26 +80,23 @@ type deployment struct {
 	identities []string                    // directories that must stay renewed
 	keys       map[string]string           // contents of the hosts' key files, by path
 	poolConfig string
-	blog       releases
+	site       *site              // nil without automatic rollouts
+	replica    *systest.Redis     // only of replicatedStore
+	sentinels  *redistest.Network // only of sentinelStore
 
 	operating sync.Mutex   // serializes rollouts and the recovery of the store
 	unhealed  atomic.Int32 // faults that have not ended
+	disturbed atomic.Bool  // from the first fault until recovered is set
 	recovered atomic.Bool  // hosts, endpoints and identities have converged
 }
 
 func deploy(t *testing.T, programs string, s scenario) *deployment {
 	d := &deployment{
-		Cluster: systest.New(t, programs).StartRelayedCluster(hostSettings(s.ttl), hostNames...),
-		t:       t, scenario: s, history: newHistory(s),
+		t: t, scenario: s, history: newHistory(s),
 		processes: map[string]*systest.Process{}, links: map[string][]*systest.Relay{}, addresses: map[string]string{},
 	}
-	d.processes["redis"] = d.Redis.Process
+	d.startCluster(systest.New(t, programs))
 	d.addLink("operator", d.Operator)
-	for _, h := range d.Hosts {
-		d.processes[h.Name] = h.Process
-		d.links[h.Name+">redis"] = []*systest.Relay{h.Store}
-		d.links["peers>"+h.Name] = []*systest.Relay{h.Peers}
-	}
 	d.keys = d.readKeys()
 	d.startUpstreams()
 	for _, i := range instances(s.replicas) {
@@ -106,15 +104,56 @@ func deploy(t *testing.T, programs string, s scenario) *deployment {
 	}
 	systest.Eventually(t, d.endpointsListed)
 	for _, command := range configuration(nil) {
-		d.MustDona(command)
+		d.configureOnceStarted(command)
 	}
 	d.MustDona("rollout start web --stable v1 --canary old --steps 50,100 --step 10m")
 	d.MustDona("rollout rollback web")
+	d.createKillSwitches()
 	if hasAutomaticRollouts {
-		d.prepareBlog()
+		d.site = deploySite(d)
 	}
 	d.startClients()
 	return d
+}
+
+// startCluster starts the scenario's store and its hosts.
+func (d *deployment) startCluster(system *systest.System) {
+	settings := hostSettings(d.scenario.ttl)
+	hosts := d.scenario.hosts()
+	switch d.scenario.store {
+	case embeddedStore:
+		d.Cluster = system.StartClusterOn(nil, settings, hosts...)
+	case redisStore:
+		d.Cluster = system.StartRelayedCluster(settings, hosts...)
+		for _, h := range d.Hosts {
+			d.links[h.Name+">redis"] = []*systest.Relay{h.Store}
+			d.links["peers>"+h.Name] = []*systest.Relay{h.Peers}
+		}
+	case replicatedStore:
+		master := system.StartRedis()
+		d.replica = system.StartReplica(master)
+		d.Cluster = system.StartClusterOn(master, settings+"store.redis.replicas: 1\n", hosts...)
+	case sentinelStore:
+		d.startSentinels(system)
+		d.Cluster = system.StartClusterAt(d.sentinels.Join, settings+"store.redis.replicas: 2\n", hosts...)
+	}
+	if d.Redis != nil {
+		d.processes["redis"] = d.Redis.Process
+	}
+	for _, h := range d.Hosts {
+		d.processes[h.Name] = h.Process
+	}
+}
+
+// configureOnceStarted runs a command that requires the hosts' probe plugins to have started.
+func (d *deployment) configureOnceStarted(command string) {
+	systest.Settle(d.t, func() (err error) {
+		systest.Until(d.t, "the plugins to start", func() bool {
+			_, err = d.Dona("--timeout " + systest.Patience.String() + " " + command)
+			return err == nil || !strings.Contains(err.Error(), "has not started yet")
+		})
+		return err
+	})
 }
 
 func (d *deployment) addLink(from string, link *systest.Link) *systest.Link {
@@ -210,7 +249,7 @@ func (d *deployment) startClients() {
 		"--listen", d.addresses["proxy"], "--cache-dir", d.Path("proxy.cache"), "--upstream-timeout", upstreamTimeout.String())
 
 	link, dir := d.startAgent("sdk", "svc/client")
-	d.start("sdk", link.Env(), d.self(), "sdk", d.addresses["sdk"], dir, d.Path("sdk.cache"))
+	d.start("sdk", link.Env(), d.self(), "sdk", d.addresses["sdk"], dir, d.Path("sdk.cache"), d.Path(sdkClock))
 
 	const files = "{cert: %[1]s/cert.pem, key: %[1]s/key.pem, ca: %[1]s/bundle.pem}"
 	link, dir = d.startAgent("gateway", "prod/worker/gateway")

@@ -87,7 +87,7 @@ var actions = map[string]func(injection) error{
 		return i.between(changed, func() error { return i.Redis.Do("other", "CONFIG", "SET", "requirepass", systest.RedisPassword) })
 	},
 	"erase": func(i injection) error {
-		return i.loseData(0, func() error { return i.Redis.Do(systest.RedisPassword, "FLUSHALL") })
+		return i.discardWrites(0, func() error { return i.Redis.Do(systest.RedisPassword, "FLUSHALL") })
 	},
 	"restore": func(i injection) error {
 		copied := i.history.now()
@@ -95,7 +95,17 @@ var actions = map[string]func(injection) error{
 			return err
 		}
 		time.Sleep(3 * time.Second)
-		return i.loseData(copied, i.restoreRedis)
+		return i.discardWrites(copied, i.restoreRedis)
+	},
+	"start-without-store": injection.startWithoutStore,
+
+	"planned-failover": injection.failOver,
+	"kill-master":      injection.killMaster,
+	"cut-off-master":   injection.cutOffMaster,
+
+	"wrong-clock": func(i injection) error {
+		path := i.Path(i.target)
+		return i.between(os.WriteFile(path, []byte(i.detail), 0o600), func() error { return os.Remove(path) })
 	},
 
 	"flood":      injection.flood,
@@ -201,16 +211,32 @@ func (i injection) flood() error {
 	})
 }
 
-// loseData discards the writes made since a time, and later recovers as an operator.
-func (i injection) loseData(since time.Duration, discard func() error) error {
-	defer i.history.outage("web-good")() // the recovery takes its weight away
-	defer i.history.outage(storeData)()
+// startWithoutStore stops Redis, and meanwhile restarts the hosts. It applies to each of them.
+func (i injection) startWithoutStore() error {
+	restarted := i.history.outage(i.target)
+	i.process.Kill()
+	if i.target == "redis" {
+		defer restarted()
+		i.wait()
+		return i.restart(i.process)
+	}
+	time.Sleep(300 * time.Millisecond) // for Redis to be gone
+	err := i.restart(i.process)
+	restarted()
+	i.wait()
+	return err
+}
+
+// discardWrites discards the writes made since a time, and later recovers as an operator.
+func (i injection) discardWrites(since time.Duration, discard func() error) error {
+	recovered := i.history.losingData()
+	defer recovered()
 	if err := discard(); err != nil {
 		return err
 	}
 	i.history.discarded(since)
 	i.wait()
-	i.recoverStore()
+	i.recoverStore(1, i.site.restoreOldestVersion)
 	return nil
 }
 

@@ -16,10 +16,9 @@ import (
 
 // Subjects of spans that are not processes.
 const (
-	storeData = "store data"      // from its loss until the operator has recovered
-	observer  = "observer"        // while starved of CPU
-	faultOn   = "fault on "       // followed by the target of any fault
-	stoppedBy = "Dodona stopped " // followed by an instance
+	storeData = "store data" // from its loss until the operator has recovered
+	observer  = "observer"   // while starved of CPU
+	faultOn   = "fault on "  // followed by the target of any fault
 )
 
 const forever = time.Duration(1<<63 - 1)
@@ -54,6 +53,7 @@ type event struct {
 type history struct {
 	created   time.Time
 	instances []instance
+	hosts     []string
 	exclusive bool
 	callers   map[string][]string // the services that each calls
 
@@ -69,6 +69,11 @@ type history struct {
 	writes map[string]span // acknowledged, by flag
 	lost   span            // in which the store may have lost writes
 
+	killSwitches []urgentWrite // acknowledged
+	lostWrites   []urgentWrite // acknowledged, but missing after the faults
+	masterFailed bool          // the Sentinels agreed that a master was unreachable
+	lossAlarm    time.Duration // when a host last had an alarm about lost data
+
 	rollouts      map[string]*donav1.RolloutStatus // the latest, by service
 	goodHasWeight []probe
 	badStarts     []time.Duration
@@ -81,9 +86,12 @@ func newHistory(s scenario) *history {
 	for _, caller := range callers {
 		calls[caller] = targets(caller)
 	}
+	for _, caller := range s.siteCallers() {
+		calls[caller] = append(slices.Clone(calls[caller]), siteService)
+	}
 	return &history{
-		callers: calls,
-		created: time.Now(), instances: slices.Concat(instances(s.replicas), upstreams, blogReleases), exclusive: s.exclusive,
+		callers: calls, hosts: s.hosts(),
+		created: time.Now(), instances: slices.Concat(instances(s.replicas), upstreams, []instance{stranger}), exclusive: s.exclusive,
 		probes: map[string][]probe{}, outages: map[string][]span{}, restarts: map[string][]time.Duration{},
 		writes: map[string]span{}, rollouts: map[string]*donav1.RolloutStatus{},
 	}
@@ -192,9 +200,14 @@ func (h *history) discarded(since time.Duration) {
 	h.lost = span{since, h.now()}
 }
 
-func (h *history) lostData() bool {
-	defer h.lock()()
-	return h.lost != span{}
+// losingData records that the store's data is outdated, until the operator has recovered it.
+func (h *history) losingData() (recovered func()) {
+	dataRestored := h.outage(storeData)
+	weightRestored := h.outage("web-good") // the recovery takes its weight away
+	return func() {
+		dataRestored()
+		weightRestored()
+	}
 }
 
 // durableWrites returns the flags that the store must have.
@@ -235,6 +248,7 @@ func (h *history) sawRollout(service string, r *donav1.RolloutStatus, start time
 		h.rolledBack = now
 	case active(r) && before.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK && r.GetId() == before.GetId():
 		h.undone = append(h.undone, span{h.rolledBack, now})
+		h.badStarts = append(h.badStarts, now)
 	}
 }
 
@@ -262,6 +276,11 @@ func (h *history) instance(name string) instance {
 
 // servedBy checks that a variant has served each caller's last ten requests to a service.
 func (h *history) servedBy(service, variant string) error {
+	return h.servedSince(0, service, variant)
+}
+
+// servedSince is servedBy for requests that started after a time.
+func (h *history) servedSince(since time.Duration, service, variant string) error {
 	defer h.lock()()
 	for caller, called := range h.callers {
 		if !slices.Contains(called, service) {
@@ -269,7 +288,7 @@ func (h *history) servedBy(service, variant string) error {
 		}
 		streak := 0
 		for _, r := range slices.Backward(h.requests) {
-			if r.caller != caller || r.service != service {
+			if r.caller != caller || r.service != service || r.start < since {
 				continue
 			}
 			if streak++; r.status != http.StatusOK || h.instance(r.body).variant != variant {
@@ -296,7 +315,8 @@ func (h *history) timeline() string {
 	last := map[string]int{}
 	for _, r := range h.requests {
 		path := r.caller + " > " + r.service
-		if before, seen := last[path]; h.instance(r.body).variant != "bad" {
+		variant := h.instance(r.body).variant
+		if before, seen := last[path]; variant != "bad" && !h.down(brokenVersion+variant, r.span) {
 			if last[path] = r.status; seen && before != r.status && r.start > h.began {
 				events = append(events, event{r.start, fmt.Sprintf("%s: %d %s", path, r.status, r.body)})
 			}

@@ -13,6 +13,7 @@ import (
 const (
 	availability = "Availability"
 	safety       = "Safety"
+	safeStops    = "Safe stops"
 	recovery     = "Recovery"
 	noVerdict    = "No verdict"
 )
@@ -28,7 +29,11 @@ const (
 	reconnectDeadline = 40 * time.Second
 )
 
-const starvedExcuse = "the test machine was starved"
+const (
+	starvedExcuse = "the test machine was starved"
+	callerExcuse  = "the caller itself was down"
+	canaryExcuse  = "a bad canary had not been detected yet"
+)
 
 // exceptions are the failed requests that no design could avoid although an instance
 // can serve. The availability guide lists the same ones.
@@ -36,9 +41,7 @@ var exceptions = []struct {
 	name    string
 	applies func(*history, request) bool
 }{
-	{"the caller itself was down", func(h *history, r request) bool {
-		return h.down(r.caller, r.span) || r.refused && !h.any(r.caller, span{h.lastRestart(r.caller, r.end), r.start}, responded)
-	}},
+	{callerExcuse, (*history).callerDown},
 	{"in flight on an instance that hung or died", func(h *history, r request) bool {
 		return slices.ContainsFunc(h.instances, func(i instance) bool {
 			probes := around(h.probes[i.name], r.span)
@@ -50,9 +53,7 @@ var exceptions = []struct {
 	{"the caller had not learned of a recovered instance", func(h *history, r request) bool {
 		return !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) && (h.used(i, r) || !h.newsDelayed(i, r)) })
 	}},
-	{"a bad canary had not been detected yet", func(h *history, r request) bool {
-		return h.instance(r.body).variant == "bad" && !h.canaryOverdue(r)
-	}},
+	{canaryExcuse, (*history).canaryUndetected},
 	{"a gateway with exclusive proxies fails closed", func(h *history, r request) bool {
 		var expired time.Duration // the last response that reported it
 		for _, other := range h.requests {
@@ -107,12 +108,7 @@ func (h *history) judge() verdict {
 			violate(availability, "returned %d for %s although an instance could serve", r.status, r.service)
 		}
 	}
-	for _, s := range h.undone {
-		// A rollback is undone by design if stable turns out not to serve.
-		if s.start -= canaryDeadline; h.stableServes(s) && !h.down(storeData, s) {
-			v.violations = append(v.violations, violation{s.end, safety, "an acknowledged rollback was undone although stable could serve"})
-		}
-	}
+	v.violations = append(v.violations, h.judgeLosses()...)
 	v.judged = v.requests
 	for _, n := range v.excused {
 		v.judged -= n
@@ -129,9 +125,6 @@ func (h *history) excuse(r request) string {
 		return h.siteExcuse(r)
 	}
 	if !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) }) {
-		if h.onlyStopped(r) {
-			return ""
-		}
 		return "no permitted instance could serve"
 	}
 	for _, e := range exceptions {
@@ -145,27 +138,51 @@ func (h *history) excuse(r request) string {
 	return ""
 }
 
-// onlyStopped reports whether Dodona has stopped a good instance of the service, and no other
-// was even running.
-func (h *history) onlyStopped(r request) (stopped bool) {
-	for _, i := range h.instances {
-		if i.service != r.service || i.variant == "bad" {
-			continue
+func (h *history) callerDown(r request) bool {
+	starting := r.refused && !h.any(r.caller, span{h.lastRestart(r.caller, r.end), r.start}, responded)
+	return starting || h.down(r.caller, r.span)
+}
+
+func (h *history) canaryUndetected(r request) bool {
+	return h.instance(r.body).variant == "bad" && !h.canaryOverdue(r)
+}
+
+// judgeLosses evaluates the rollbacks and kill switches that did not stay in force. Only a failed
+// master may lose one, and only if the operator learns of it.
+func (h *history) judgeLosses() (violations []violation) {
+	judge := func(w urgentWrite) {
+		problem := ""
+		switch {
+		case w.replicated:
+			problem = "although it was reported as replicated"
+		case !h.masterFailed:
+			problem = "although no Redis master failed"
+		case h.lossAlarm < w.start:
+			problem = "in a failover, without an alarm"
+		default:
+			return
 		}
-		if h.down(stoppedBy+i.name, r.span) {
-			stopped = true
-		} else if probes := around(h.probes[i.name], r.span); probes == nil || slices.ContainsFunc(probes, func(p probe) bool { return p.ok || p.hung }) {
-			return false
+		violations = append(violations, violation{w.end, safety, "an acknowledged " + w.kind + " was lost " + problem})
+	}
+	for _, w := range h.lostWrites {
+		if !w.overlaps(h.lost) {
+			judge(w)
 		}
 	}
-	return stopped
+	for _, s := range h.undone {
+		// A rollback is undone by design if stable turns out not to serve.
+		extended := span{s.start - canaryDeadline, s.end}
+		if h.stableServes(extended) && !h.down(storeData, extended) {
+			judge(urgentWrite{span: s, kind: "rollback of shop"})
+		}
+	}
+	return violations
 }
 
 // canServe reports whether an instance was permitted for a request and responded to
 // the observer before, during and after it.
 func (h *history) canServe(i instance, r request) bool {
-	// While a good release of blog runs, either it or an older good one has the traffic.
-	permitted := i.variant == "v1" || i.service == "blog" && i != badRelease ||
+	permitted := i.variant == "v1" ||
 		i.variant == "good" && allOK(around(h.goodHasWeight, span{r.start - upstreamTimeout, r.end}))
 	return i.service == r.service && i.region == "eu" && permitted && h.serves(i, r.span)
 }
@@ -186,7 +203,7 @@ func (h *history) stableServes(s span) bool {
 func (h *history) newsDelayed(i instance, r request) bool {
 	recently := func(target string, d time.Duration) bool { return h.down(faultOn+target, span{r.start - d, r.end}) }
 	switch impaired := h.impairedHosts(i, r); {
-	case recently(i.name, discoveryDeadline), recently("callers>"+i.name, discoveryDeadline), impaired == len(hostNames):
+	case recently(i.name, discoveryDeadline), recently("callers>"+i.name, discoveryDeadline), impaired == len(h.hosts):
 		return true
 	case impaired > 0: // long enough to move to the other host
 		return r.start < h.servingSince(i, r)+halfOpenTimeout+discoveryDeadline
@@ -198,13 +215,17 @@ func (h *history) newsDelayed(i instance, r request) bool {
 // reached the caller.
 func (h *history) impairedHosts(i instance, r request) (n int) {
 	recently := func(target string) bool { return h.down(faultOn+target, span{r.start - reconnectDeadline, r.end}) }
-	for _, host := range hostNames {
-		between := []string{"redis", r.caller, r.caller + "-agent", host, host + ">redis", r.caller + ">" + host, i.name + ">" + host}
-		if slices.ContainsFunc(between, recently) || h.down(observer, span{r.start - discoveryDeadline, r.end}) {
+	for _, host := range h.hosts {
+		if slices.ContainsFunc(controlPath(i.name, host, r.caller), recently) || h.down(observer, span{r.start - discoveryDeadline, r.end}) {
 			n++
 		}
 	}
 	return n
+}
+
+// controlPath lists the fault targets that can separate an instance and a caller from a host.
+func controlPath(instance, host, caller string) []string {
+	return []string{"redis", caller, caller + "-agent", host, host + ">redis", caller + ">" + host, instance + ">" + host}
 }
 
 // used reports whether the caller has used an instance since that last failed.
@@ -323,4 +344,75 @@ func (v verdict) summary() (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s (%d times, %.1fs to %.1fs)", text, len(at), slices.Min(at).Seconds(), slices.Max(at).Seconds()))
 	}
 	return lines
+}
+
+// The only reasons for which a request to the site may fail, apart from its caller and starvation.
+const (
+	stoppedByTest = "the test had stopped the instances"
+	justRestored  = "the instances had not reconnected to a restored host"
+	brokenExcuse  = "a broken version had not been detected yet"
+	cacheExcuse   = "a restarted caller had only its outdated cache"
+)
+
+// brokenDeadline allows for a standby trial, or for noticing a missing replica.
+const brokenDeadline = 30 * time.Second
+
+// siteExcuse is excuse for the site. The test knows that one of its versions can serve at all
+// other times, so it needs no probes, and an instance that Dodona stopped is no excuse.
+func (h *history) siteExcuse(r request) string {
+	switch {
+	case h.callerDown(r):
+		return callerExcuse
+	case h.down(stoppedByTest, r.span):
+		return stoppedByTest
+	case h.down(justRestored, r.span):
+		return justRestored
+	case h.canaryUndetected(r):
+		return canaryExcuse
+	case h.breakageUndetected(r):
+		return brokenExcuse
+	case h.onlyCached(r):
+		return cacheExcuse
+	case r.timedOut && h.down(observer, r.span):
+		return starvedExcuse
+	}
+	return ""
+}
+
+// breakageUndetected reports whether a version that the test broke responded within its deadline.
+// That starts again once a caller can have reconnected after a fault.
+func (h *history) breakageUndetected(r request) bool {
+	broken := h.outages[brokenVersion+r.body]
+	i := slices.IndexFunc(broken, r.overlaps)
+	if i < 0 {
+		return false
+	}
+	since := broken[i].start
+	for _, target := range sitePath(h.hosts) {
+		for _, f := range h.outages[faultOn+target] {
+			if f.start < r.end {
+				since = max(since, min(f.end, r.start)+reconnectDeadline-brokenDeadline/2)
+			}
+		}
+	}
+	return r.start-since-h.starvedTime(span{since, r.start}) < brokenDeadline
+}
+
+// sitePath lists the fault targets that can delay the site's reports or configuration.
+func sitePath(hosts []string) (targets []string) {
+	for _, host := range hosts {
+		targets = slices.Concat(targets, controlPath(siteService, host, "proxy"), controlPath(siteService, host, "sdk"))
+	}
+	return targets
+}
+
+// onlyCached reports whether a caller has not reached the site since its restart, and may not
+// have reached a host either. Hosts do not wait for a caller that has shut down.
+func (h *history) onlyCached(r request) bool {
+	restarted := h.lastRestart(r.caller, r.end)
+	served := func(other request) bool { return other.service == siteService && other.status == http.StatusOK }
+	if restarted == 0 || h.any(r.caller, span{restarted, r.start}, served) {
+		return false
+	}
+	return h.impairedHosts(instance{}, r) == len(h.hosts)
 }

@@ -33,13 +33,10 @@ const (
 	starvedLoad  = 10
 )
 
-// targets returns the services that a caller calls.
+// targets returns the services that a caller calls, apart from the site.
 func targets(caller string) []string {
 	if caller == "gateway" {
 		return []string{"egress"}
-	}
-	if hasAutomaticRollouts {
-		return append(slices.Clone(services), "blog")
 	}
 	return services
 }
@@ -96,12 +93,18 @@ func (d *deployment) traffic() (tasks []func(context.Context)) {
 			})
 		}
 	}
+	if d.site != nil {
+		tasks = append(tasks, d.site.visitors()...)
+	}
 	return tasks
 }
 
 // probes watch the instances, the rollouts and the observer's own scheduling.
 func (d *deployment) probes() []func(context.Context) {
 	tasks := []func(context.Context){d.watchRollouts, d.watchScheduler}
+	if d.sentinels != nil {
+		tasks = append(tasks, d.watchAlarms)
+	}
 	for _, i := range d.history.instances {
 		if d.addresses[i.name] == "" {
 			continue
@@ -144,8 +147,12 @@ func runnableThreads() (n int) {
 
 // watchRollouts polls one host at a time, so that it sees states in their true order.
 func (d *deployment) watchRollouts(ctx context.Context) {
+	watched := services
+	if d.site != nil {
+		watched = append(slices.Clone(services), siteService)
+	}
 	for host := 0; backoff.Sleep(ctx, 500*time.Millisecond) == nil; {
-		for _, service := range targets("proxy") {
+		for _, service := range watched {
 			start := d.history.now()
 			if status, err := d.status(d.Hosts[host], service); err == nil {
 				d.history.sawRollout(service, status.GetRollout(), start)
@@ -162,9 +169,24 @@ func (d *deployment) status(h *systest.Host, service string) (*donav1.StatusRepl
 	return donav1.NewControlPlaneClient(h.Conn).GetStatus(ctx, &donav1.GetStatusRequest{Service: service})
 }
 
-func (d *deployment) storeState(h *systest.Host) (string, error) {
+// anyStatus returns the status from the first host that has it.
+func (d *deployment) anyStatus(service string) (status *donav1.StatusReply, err error) {
+	for _, h := range d.Hosts {
+		status, err = d.status(h, service)
+		if err == nil {
+			break
+		}
+	}
+	return status, err
+}
+
+func (d *deployment) hostStatus(h *systest.Host) (*donav1.HostStatus, error) {
 	ctx, cancel := context.WithTimeout(d.t.Context(), statusTimeout)
 	defer cancel()
-	status, err := donav1.NewHostAdminClient(h.Conn).GetHost(ctx, &donav1.GetHostRequest{})
+	return donav1.NewHostAdminClient(h.Conn).GetHost(ctx, &donav1.GetHostRequest{})
+}
+
+func (d *deployment) storeState(h *systest.Host) (string, error) {
+	status, err := d.hostStatus(h)
 	return status.GetStoreState(), err
 }

@@ -79,18 +79,20 @@ func (d *deployment) driveGoodRollout(ctx context.Context) {
 	}
 }
 
-// recoverStore follows the operations guide after Redis has lost data: adopt the
-// store, restore the configuration and release it. Other faults may still be active.
-func (d *deployment) recoverStore() {
+// recoverStore follows the operations guide after the store has lost data: adopt the
+// store, restore the configuration and release it. Other faults may still be active;
+// ownFaults is 1 if the loss itself counts among them. restoreSite does the site's part.
+func (d *deployment) recoverStore(ownFaults int32, restoreSite func() error) {
 	d.operating.Lock()
 	defer d.operating.Unlock()
-	var restored, released, offline bool
+	var restored, released bool
+	mayAdoptOffline := d.Redis != nil
 	var alone time.Duration // since when this is the only fault
 	for ; ; time.Sleep(500 * time.Millisecond) {
 		ready, foreign, err := d.adoptIfForeign()
 		restored = restored && foreign == 0
 		if !restored && ready > 0 && foreign == 0 {
-			err = d.restoreConfiguration()
+			err = d.restoreConfiguration(restoreSite)
 			restored, released = err == nil, false
 		}
 		if restored && !released {
@@ -100,13 +102,13 @@ func (d *deployment) recoverStore() {
 		switch {
 		case restored && released && ready == len(d.Hosts):
 			return
-		case d.unhealed.Load() > 1 || alone == 0:
+		case d.unhealed.Load() > ownFaults || alone == 0:
 			alone = d.history.now()
-		case d.overdue(alone, fmt.Sprint("recovering the store: ", err)):
+		case d.overdue(alone, systest.Patience, fmt.Sprint("recovering the store: ", err)):
 			return
-		case ready+foreign == 0 && !offline && d.history.elapsed(alone) > 5*time.Second:
+		case ready+foreign == 0 && mayAdoptOffline && d.history.elapsed(alone) > 5*time.Second:
 			d.adoptOffline()
-			restored, offline = false, true
+			restored, mayAdoptOffline = false, false
 		}
 	}
 }
@@ -138,7 +140,7 @@ func (d *deployment) adoptOffline() {
 	}
 }
 
-func (d *deployment) restoreConfiguration() error {
+func (d *deployment) restoreConfiguration(restoreSite func() error) error {
 	for _, service := range services {
 		// An older copy can contain a live or a promoted rollout. Both start over.
 		if _, err := d.Dona("rollout rollback " + service); err != nil && !strings.Contains(err.Error(), "no rollout") {
@@ -150,7 +152,7 @@ func (d *deployment) restoreConfiguration() error {
 			return fmt.Errorf("%s: %w", command, err)
 		}
 	}
-	if err := d.restoreBlog(); err != nil {
+	if err := restoreSite(); err != nil {
 		return err
 	}
 	d.history.event("operator: configuration restored")

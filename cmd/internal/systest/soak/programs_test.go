@@ -3,6 +3,7 @@
 package soak
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,16 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
+
+	"google.golang.org/grpc/encoding"
+	protocodec "google.golang.org/grpc/encoding/proto"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
@@ -44,6 +53,7 @@ func serveApp(args []string) error {
 // serveSDKClient calls the service in each request's Host header through the SDK.
 func serveSDKClient(args []string) error {
 	address, identityDir, cacheDir := args[0], args[1], args[2]
+	encoding.RegisterCodecV2(skewedCodec{encoding.GetCodecV2(protocodec.Name), args[3]})
 	stderr := logqueue.Stderr(os.Stderr) // the SDK uses whatever logger its application has
 	source, err := svidfile.Open(identityDir, svidfile.Options{})
 	if err != nil {
@@ -56,7 +66,7 @@ func serveSDKClient(args []string) error {
 	}
 	services := &http.Client{Transport: client.Transport(dona.TransportConfig{Timeout: upstreamTimeout})}
 	return http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		status, body, err := get(r.Context(), services, "http://"+strings.TrimSuffix(r.Host, ".test")+"/", "")
+		status, body, err := forward(r, services)
 		switch {
 		case errors.Is(err, dona.ErrUpstreamTimeout):
 			status, body = http.StatusGatewayTimeout, err.Error()
@@ -68,6 +78,57 @@ func serveSDKClient(args []string) error {
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
 	}))
+}
+
+func forward(r *http.Request, services *http.Client) (status int, body string, err error) {
+	content, err := io.ReadAll(r.Body)
+	if err != nil {
+		return 0, "", err
+	}
+	url := "http://" + strings.TrimSuffix(r.Host, ".test") + "/"
+	return call(r.Context(), services, r.Method, url, "", bytes.NewReader(content))
+}
+
+// sdkClock is the file with the offset of the SDK client's clock, such as 30s.
+const sdkClock = "sdk.clock"
+
+// skewedCodec makes reports look as if they came from a machine with a wrong clock.
+type skewedCodec struct {
+	encoding.CodecV2
+	offsetFile string
+}
+
+func (c skewedCodec) Marshal(message any) (mem.BufferSlice, error) {
+	batch, isReport := message.(*donav1.StatsBatch)
+	if !isReport {
+		return c.CodecV2.Marshal(message)
+	}
+	text, err := os.ReadFile(c.offsetFile)
+	if err != nil || len(text) == 0 { // the clock is right
+		return c.CodecV2.Marshal(message)
+	}
+	offset, err := time.ParseDuration(string(text))
+	if err != nil {
+		return nil, err
+	}
+	batch = proto.CloneOf(batch)
+	shiftTimes(batch.ProtoReflect(), offset)
+	return c.CodecV2.Marshal(batch)
+}
+
+// shiftTimes adds offset to every timestamp of a message and of the items in its lists.
+func shiftTimes(message protoreflect.Message, offset time.Duration) {
+	message.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		switch {
+		case strings.HasSuffix(string(field.Name()), "unix_ms"):
+			message.Set(field, protoreflect.ValueOfInt64(value.Int()+offset.Milliseconds()))
+		case field.IsList() && field.Message() != nil:
+			for i := range value.List().Len() {
+				shiftTimes(value.List().Get(i).Message(), offset)
+			}
+		}
+		return true
+	})
 }
 
 // get returns the status and body of a GET. host overrides the Host header.

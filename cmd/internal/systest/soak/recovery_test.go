@@ -20,8 +20,11 @@ import (
 // warmedUp reports whether the deployment is ready for the first fault.
 func (d *deployment) warmedUp() error {
 	err := errors.Join(d.checkerReady(), d.history.servedBy("egress", "v1"))
-	for _, service := range targets("proxy") {
+	for _, service := range services {
 		err = errors.Join(err, d.history.servedBy(service, "v1"))
+	}
+	if d.site != nil {
+		err = errors.Join(err, d.history.servedBy(siteService, "v1"))
 	}
 	return err
 }
@@ -29,25 +32,32 @@ func (d *deployment) warmedUp() error {
 // awaitRecovery checks that everything converges once the faults have ended.
 func (d *deployment) awaitRecovery() {
 	defer d.checkKeys()
+	defer d.readSentinelLogs()
 	identities := func() error { return identitiesValid(d.identities) }
 	if !d.await("the deployment recovered", d.hostsReady, identities, d.endpointsListed, d.checkerReady) {
 		return
 	}
 	d.recovered.Store(true)
-	var blog sync.WaitGroup
-	defer blog.Wait()
-	blog.Go(d.awaitLastRelease)
+	d.disturbed.Store(false)
+	var lastRelease sync.WaitGroup
+	lastRelease.Go(func() { d.site.perform((*site).releaseAfterFaults) })
 	if d.await("the rollouts finished", d.rolloutsFinished) && d.await("the operator made a change", d.change) {
 		d.await("every caller followed the change", d.changeFollowed)
 	}
-	d.await("the store has every acknowledged write", d.writesKept, func() error {
+	lastRelease.Wait()
+	d.await("the store has every acknowledged write", d.writesKept, d.findLostKillSwitches, func() error {
 		_, err := d.Dona("store check")
 		return err
 	})
 }
 
-// await records a violation unless all checks pass within the deadline.
+// await records a violation unless all checks pass within the deadline, which starts once
+// the faults have ended.
 func (d *deployment) await(goal string, checks ...func() error) bool {
+	return d.awaitWithin(systest.Patience, goal, checks...)
+}
+
+func (d *deployment) awaitWithin(limit time.Duration, goal string, checks ...func() error) bool {
 	for start := d.history.now(); ; time.Sleep(500 * time.Millisecond) {
 		var problems []string
 		for _, check := range checks {
@@ -59,7 +69,10 @@ func (d *deployment) await(goal string, checks ...func() error) bool {
 			d.history.event("%s", goal)
 			return true
 		}
-		if d.overdue(start, fmt.Sprintf("waiting until %s: %s", goal, strings.Join(problems, "; "))) {
+		if d.unhealed.Load() > 0 {
+			start = d.history.now()
+		}
+		if d.overdue(start, limit, fmt.Sprintf("waiting until %s: %s", goal, strings.Join(problems, "; "))) {
 			return false
 		}
 	}
@@ -67,11 +80,11 @@ func (d *deployment) await(goal string, checks ...func() error) bool {
 
 // overdue reports and records that a wait has missed its deadline. Time in which the
 // machine was starved does not count, until there is too much of it for any verdict.
-func (d *deployment) overdue(start time.Duration, problem string) bool {
+func (d *deployment) overdue(start, limit time.Duration, problem string) bool {
 	switch {
-	case d.history.elapsed(start) > systest.Patience:
+	case d.history.elapsed(start) > limit:
 		d.history.violate(recovery, "timed out "+problem)
-	case d.history.now()-start > 4*systest.Patience:
+	case d.history.now()-start > limit+3*systest.Patience:
 		d.history.violate(noVerdict, "the machine was starved while "+problem)
 	default:
 		return false
@@ -80,6 +93,9 @@ func (d *deployment) overdue(start time.Duration, problem string) bool {
 }
 
 func (d *deployment) hostsReady() error {
+	if err := d.sentinelsSettled(); err != nil {
+		return err
+	}
 	for _, h := range d.Hosts {
 		if state, err := d.storeState(h); err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
@@ -110,7 +126,7 @@ func (d *deployment) endpointsListed() error {
 			if err != nil {
 				return fmt.Errorf("%s: %w", h.Name, err)
 			}
-			for _, i := range d.history.instances {
+			for _, i := range instances(d.scenario.replicas) {
 				listed := func(e *donav1.Endpoint) bool { return e.GetId() == i.name && e.GetLbWeight() > 0 }
 				if i.service == service && !slices.ContainsFunc(status.GetConfig().GetEndpoints(), listed) {
 					return fmt.Errorf("%s does not list %s", h.Name, i.name)

@@ -1,8 +1,8 @@
 //go:build linux
 
-// Package soak tests the availability, safety and recovery guarantees. It runs a
-// whole deployment under faults drawn from a seed, while an observer that uses no
-// Dodona code on the request path records what happens. Run it with make soak.
+// Package soak tests the availability, safety and recovery guarantees. It runs a whole
+// deployment under faults and an operator's actions, both drawn from a seed, while an observer
+// that uses no Dodona code on the request path records what happens. Run it with make soak.
 package soak
 
 import (
@@ -32,6 +32,10 @@ var (
 	listOnly  = flag.Bool("scenarios", false, "print the scenarios without running them")
 )
 
+// hasAutomaticRollouts is false when the programs under test are too old to have them. The
+// deployment then has no site.
+var hasAutomaticRollouts bool
+
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && programs[os.Args[1]] != nil {
 		fmt.Fprintln(os.Stderr, programs[os.Args[1]](os.Args[2:]))
@@ -41,7 +45,7 @@ func TestMain(m *testing.M) {
 }
 
 // coveringSeeds have every action and operation between them.
-var coveringSeeds = []uint64{24, 244, 492, 680, 294, 946, 246, 1031, 2146, 2270, 2432}
+var coveringSeeds = []uint64{404, 921, 1943, 2015, 3078, 3086, 3557, 4207, 4676, 5683, 5783, 5899}
 
 func selectedSeeds() (seeds []uint64, err error) {
 	if *firstSeed == "cover" {
@@ -65,7 +69,7 @@ func TestCoveringSeeds(t *testing.T) {
 	for _, seed := range coveringSeeds {
 		s := newScenario(seed)
 		missing = slices.DeleteFunc(missing, func(name string) bool {
-			return slices.Contains(s.operations, name) || slices.ContainsFunc(s.faults, func(f fault) bool { return f.action == name })
+			return s.operation == name || slices.ContainsFunc(s.faults, func(f fault) bool { return f.action == name })
 		})
 	}
 	if len(missing) > 0 {
@@ -105,11 +109,7 @@ func TestSoak(t *testing.T) {
 				result := map[bool]string{false: "ok  ", true: "FAIL"}[t.Failed()]
 				fmt.Printf("%s %3.0fs %s\n", result, time.Since(begin).Seconds(), s)
 			}()
-			if s.store != "" {
-				runSite(t, dir, s)
-			} else {
-				run(t, dir, s)
-			}
+			run(t, dir, s)
 		})
 	}
 }
@@ -127,16 +127,27 @@ func run(t *testing.T, dir string, s scenario) {
 	}
 
 	d.history.begin()
-	stopOperator := d.background(d.supervise, d.writeFlags, d.driveBadRollout, d.driveGoodRollout, d.driveReleases)
-	defer stopOperator()
-	var faults sync.WaitGroup
+	stopSupervisors := d.background(d.supervise, d.site.watchInstances)
+	defer stopSupervisors()
+	operation := operations[s.operation]
+	d.site.perform(operation.prepare)
+
+	d.history.event("the faults and the operation %s begin", s.operation)
 	d.unhealed.Store(int32(len(s.faults)))
+	d.disturbed.Store(true)
+	stopOperator := d.background(d.writeFlags, d.disableFlags, d.driveBadRollout, d.driveGoodRollout)
+	defer stopOperator()
+	var all sync.WaitGroup
 	for _, f := range s.faults {
-		faults.Go(func() { d.apply(f) })
+		all.Go(func() { d.apply(f) })
 	}
-	faults.Wait()
+	time.Sleep(s.operationStart)
+	d.site.perform(operation.run)
+	all.Wait()
+
 	d.awaitRecovery()
 	stopOperator()
+	stopSupervisors()
 	stopTraffic()
 	stopProbes()
 	d.report()

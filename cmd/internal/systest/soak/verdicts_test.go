@@ -3,10 +3,19 @@
 package soak
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/encoding"
+	protocodec "google.golang.org/grpc/encoding/proto"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/internal/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const second = time.Second
@@ -46,6 +55,7 @@ func (h *history) hang(from, to time.Duration, names ...string) {
 }
 
 func TestVerdicts(t *testing.T) {
+	killSwitch := urgentWrite{span: span{30 * second, 31 * second}, kind: "kill switch"}
 	for name, c := range map[string]struct {
 		change func(h *history)
 		want   string // part of the only violation
@@ -108,6 +118,30 @@ func TestVerdicts(t *testing.T) {
 			h.hang(31*second, 34*second, "shop-1", "shop-2")
 			h.undone = []span{{30 * second, 35 * second}}
 		}, ""},
+		"kill switch lost in a planned failover": {func(h *history) {
+			h.lostWrites = []urgentWrite{killSwitch}
+			h.lossAlarm = 40 * second
+		}, "kill switch was lost although no Redis master failed"},
+		"kill switch lost with its master": {func(h *history) {
+			h.lostWrites = []urgentWrite{killSwitch}
+			h.masterFailed = true
+			h.lossAlarm = 40 * second
+		}, ""},
+		"kill switch lost after the last alarm": {func(h *history) {
+			h.lostWrites = []urgentWrite{killSwitch}
+			h.masterFailed = true
+			h.lossAlarm = 10 * second
+		}, "without an alarm"},
+		"replicated kill switch lost with its master": {func(h *history) {
+			h.lostWrites = []urgentWrite{killSwitch}
+			h.lostWrites[0].replicated = true
+			h.masterFailed = true
+			h.lossAlarm = 40 * second
+		}, "reported as replicated"},
+		"kill switch lost in a restore": {func(h *history) {
+			h.lostWrites = []urgentWrite{killSwitch}
+			h.lost = span{20 * second, 35 * second}
+		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := healthyHistory()
@@ -133,14 +167,6 @@ func TestExcusesDoNotHideOutages(t *testing.T) {
 		}
 		h.respond(0, time.Minute, 503, "")
 	}
-	exit := func(h *history, releases ...instance) {
-		for _, r := range releases {
-			for i := range h.probes[r.name] {
-				h.probes[r.name][i].ok = false
-			}
-			h.outages[stoppedBy+r.name] = []span{{0, forever}}
-		}
-	}
 	for name, c := range map[string]struct {
 		change func(h *history)
 		want   string
@@ -149,15 +175,32 @@ func TestExcusesDoNotHideOutages(t *testing.T) {
 			h.hang(0, time.Minute, "shop-1", "shop-2")
 			h.respond(0, time.Minute, 200, "web-1")
 		}, "Safety: proxy called shop and reached web-1"},
-		"the old release exits while one link has a fault": {func(h *history) {
-			failAll(h, "proxy", "blog")
-			exit(h, firstRelease)
+		"the site fails while one link has a fault": {func(h *history) {
+			failAll(h, "proxy", siteService)
 			h.outages[faultOn+"proxy>host-a"] = []span{{0, time.Minute}}
-		}, "Availability: proxy returned 503 for blog"},
-		"every release exits": {func(h *history) {
-			failAll(h, "proxy", "blog")
-			exit(h, blogReleases...)
-		}, "Availability: proxy returned 503 for blog"},
+		}, "Availability: proxy returned 503 for site"},
+		"the site fails for a caller that is cut off": {func(h *history) {
+			failAll(h, "proxy", siteService)
+			h.outages[faultOn+"proxy>host-a"] = []span{{0, time.Minute}}
+			h.outages[faultOn+"proxy>host-b"] = []span{{0, time.Minute}}
+		}, "Availability: proxy returned 503 for site"},
+		"the site fails long after a caller's restart": {func(h *history) {
+			failAll(h, "proxy", siteService)
+			h.outages[faultOn+"proxy"] = []span{{0, second}}
+			h.restarts["proxy"] = []time.Duration{second}
+		}, "Availability: proxy returned 503 for site"},
+		"a broken version keeps serving a caller with a wrong clock": {func(h *history) {
+			failAll(h, "sdk", siteService)
+			h.respond(0, time.Minute, 500, "v2")
+			h.outages[brokenVersion+"v2"] = []span{{0, forever}}
+			h.outages[faultOn+sdkClock] = []span{{0, time.Minute}}
+		}, "Availability: sdk returned 500 for site"},
+		"a broken version keeps serving long after a fault": {func(h *history) {
+			failAll(h, "proxy", siteService)
+			h.respond(0, time.Minute, 500, "v2")
+			h.outages[brokenVersion+"v2"] = []span{{0, forever}}
+			h.outages[faultOn+"redis"] = []span{{0, second}}
+		}, "Availability: proxy returned 500 for site"},
 		"a rolled-back canary keeps a sixth": {func(h *history) {
 			h.rolledBack = second
 			everyNth(h, 6)
@@ -187,5 +230,23 @@ func TestOnlyDiscardedWritesMayBeLost(t *testing.T) {
 	h.lost = span{3, 7}
 	if got := slices.Sorted(slices.Values(h.durableWrites())); !slices.Equal(got, []string{"after", "before"}) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestWrongClockShiftsOnlyTimestamps(t *testing.T) {
+	report := func(unixMS int64) *donav1.StatsBatch {
+		return &donav1.StatsBatch{
+			Calls:     []*donav1.CallOutcome{{UnixMs: unixMS, LatencyUs: 7}},
+			Exposures: []*donav1.Exposure{{UnixMs: unixMS}},
+		}
+	}
+	codec := skewedCodec{encoding.GetCodecV2(protocodec.Name), filepath.Join(t.TempDir(), sdkClock)}
+	systest.Must(t, os.WriteFile(codec.offsetFile, []byte("30s"), 0o600))
+	data, err := codec.Marshal(report(1000))
+	systest.Must(t, err)
+	got := &donav1.StatsBatch{}
+	systest.Must(t, codec.Unmarshal(data, got))
+	if want := report(31000); !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
