@@ -45,7 +45,8 @@ func (d *deployment) awaitRecovery() {
 		d.await("every caller followed the change", d.changeFollowed)
 	}
 	lastRelease.Wait()
-	d.await("the store has every acknowledged write", d.writesKept, d.findLostKillSwitches, func() error {
+	d.await("the kill switches were read", d.findLostKillSwitches)
+	d.await("the store has every acknowledged write", d.writesKept, func() error {
 		_, err := d.Dona("store check")
 		return err
 	})
@@ -58,6 +59,7 @@ func (d *deployment) await(goal string, checks ...func() error) bool {
 }
 
 func (d *deployment) awaitWithin(limit time.Duration, goal string, checks ...func() error) bool {
+	waitedFor := ""
 	for start := d.history.now(); ; time.Sleep(500 * time.Millisecond) {
 		var problems []string
 		for _, check := range checks {
@@ -66,9 +68,10 @@ func (d *deployment) awaitWithin(limit time.Duration, goal string, checks ...fun
 			}
 		}
 		if len(problems) == 0 {
-			d.history.event("%s", goal)
+			d.history.event("%s%s", goal, waitedFor)
 			return true
 		}
+		waitedFor = "; until then: " + problems[0]
 		if d.unhealed.Load() > 0 {
 			start = d.history.now()
 		}

@@ -35,6 +35,10 @@ var failovers = []string{"planned-failover", "kill-master", "cut-off-master"}
 // startSentinels starts a master, two replicas and three Sentinels, and keeps their logs with the others.
 func (d *deployment) startSentinels(system *systest.System) {
 	d.sentinels = redistest.StartNetwork(d.t, 2, masterDownAfter, redistest.Safe...)
+	for _, server := range d.sentinels.Servers {
+		// Redis's default. A failover lasts until the replicas have synchronized.
+		server.Do("CONFIG", "SET", "repl-diskless-sync-delay", "5")
+	}
 	d.t.Cleanup(func() {
 		for kind, nodes := range map[string][]*redistest.Server{"redis": d.sentinels.Servers, "sentinel": d.sentinels.Sentinels} {
 			for i, node := range nodes {

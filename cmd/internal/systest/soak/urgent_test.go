@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/backoff"
@@ -30,10 +31,12 @@ type urgentWrite struct {
 // writeUrgently runs a rollback or a kill switch once.
 func (d *deployment) writeUrgently(kind, command string) (urgentWrite, error) {
 	start := d.history.now()
-	args := append([]string{"--identity", d.Admin, "--timeout", "3s"}, strings.Fields(command)...)
+	args := append([]string{"--identity", d.Admin, "--timeout", "10s"}, strings.Fields(command)...)
 	out, code := d.Exec(d.Operator.Env(), d.Program("dona"), args...)
 	if code != 0 {
-		return urgentWrite{}, fmt.Errorf("dona %s exited %d: %s", command, code, out)
+		err := fmt.Errorf("dona %s exited %d: %s", command, code, strings.TrimSpace(out))
+		d.history.event("operator: %v", err)
+		return urgentWrite{}, err
 	}
 	w := urgentWrite{span: span{start, d.history.now()}, kind: kind, replicated: !strings.Contains(out, "not replicated")}
 	d.history.event("operator: dona %s; replicated: %t", command, w.replicated)
@@ -64,33 +67,38 @@ func (d *deployment) createKillSwitches() {
 	}
 }
 
-// disableFlags uses one kill switch after another while there are faults.
+// disableFlags uses the kill switches at a fixed rate while there are faults.
 func (d *deployment) disableFlags(ctx context.Context) {
+	var all sync.WaitGroup
+	defer all.Wait()
 	for n := range killSwitches {
 		if backoff.Sleep(ctx, killSwitchInterval) != nil || d.unhealed.Load() == 0 {
 			return
 		}
-		w, err := d.writeUrgently("kill switch", "flag set shop "+killSwitchName(n)+" --disabled")
-		if err == nil {
-			w.flag = killSwitchName(n)
-			unlock := d.history.lock()
-			d.history.killSwitches = append(d.history.killSwitches, w)
-			unlock()
-		}
+		all.Go(func() { d.disableFlag(killSwitchName(n)) })
 	}
+}
+
+func (d *deployment) disableFlag(name string) {
+	w, err := d.writeUrgently("kill switch", "flag set shop "+name+" --disabled")
+	if err != nil {
+		return
+	}
+	w.flag = name
+	defer d.history.lock()()
+	d.history.killSwitches = append(d.history.killSwitches, w)
 }
 
 // findLostKillSwitches records the acknowledged kill switches whose flags are enabled.
 func (d *deployment) findLostKillSwitches() error {
+	unlock := d.history.lock()
+	acknowledged := slices.Clone(d.history.killSwitches)
+	unlock()
 	status, err := d.anyStatus("shop")
 	if err != nil {
 		return err
 	}
-	unlock := d.history.lock()
-	unchecked := d.history.killSwitches
-	d.history.killSwitches = nil
-	unlock()
-	for _, w := range unchecked {
+	for _, w := range acknowledged {
 		inForce := func(f *donav1.FlagRule) bool { return f.GetFlag() == w.flag && f.GetDisabled() }
 		if !slices.ContainsFunc(status.GetConfig().GetFlags(), inForce) {
 			d.history.lose(w)
