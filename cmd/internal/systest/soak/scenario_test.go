@@ -127,6 +127,9 @@ func newScenario(seed uint64) scenario {
 		}
 		f.start = start
 		f.duration = cmp.Or(f.duration, g.duration())
+		if f.detail == hostsWithMaster && f.duration > silentHostLease {
+			f.duration += unreplicatedAfter
+		}
 		s.faults = append(s.faults, f)
 		start += g.between(0, min(f.duration-100*time.Millisecond, 6*time.Second))
 	}

@@ -25,6 +25,9 @@ const (
 	// failoverTime is how long Sentinels leave a replaced master in that role.
 	failoverTime = 10 * time.Second
 
+	// unreplicatedAfter is how long hosts may wait for silent replicas before they write without them.
+	unreplicatedAfter = 10 * time.Second
+
 	// While the master is cut off from the other Redis nodes, the hosts reach only it, or all nodes.
 	hostsWithMaster = "hosts reach only the master"
 	hostsWithBoth   = "hosts reach every node"
