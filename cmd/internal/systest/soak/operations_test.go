@@ -121,7 +121,7 @@ func (s *site) releaseBroken() string {
 	variant := s.newVersion()
 	defer s.breakVersion(variant)()
 	s.startInstances(variant, siteInstances)
-	s.awaitRollout(variant, donav1.RolloutStatus_STATE_ROLLED_BACK)
+	s.failedRollout = s.awaitRollout(variant, donav1.RolloutStatus_STATE_ROLLED_BACK).GetId()
 	return variant
 }
 

@@ -54,6 +54,7 @@ type site struct {
 	// Only the operation uses these.
 	versions          int
 	current, previous string
+	failedRollout     string // the ID of the latest broken release, whose variant may get another
 
 	mu       sync.Mutex
 	running  map[string][]*systest.Process // by variant
@@ -306,7 +307,8 @@ func (s *site) awaitRollout(variant string, states ...donav1.RolloutStatus_State
 	s.until(fmt.Sprintf("the rollout of %s is in %s", variant, states), func() error {
 		status, err := s.anyStatus(siteService)
 		r = status.GetRollout()
-		if err == nil && (r.GetCanaryVariant() != variant || !slices.Contains(states, r.GetState())) {
+		itsOwn := r.GetCanaryVariant() == variant && r.GetId() != s.failedRollout
+		if err == nil && (!itsOwn || !slices.Contains(states, r.GetState())) {
 			err = fmt.Errorf("that of %s is in %s: %s", r.GetCanaryVariant(), r.GetState(), r.GetReason())
 		}
 		return err
