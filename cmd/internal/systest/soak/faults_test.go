@@ -189,7 +189,11 @@ func (i injection) breakChecks(mode string) error {
 
 // flood sends a caller or a host bursts of requests and idle connections.
 func (i injection) flood() error {
-	address, call := i.addresses[i.target], func() { i.send(i.target, targets(i.target)[0]) }
+	service := "shop"
+	if i.target == "gateway" {
+		service = "egress"
+	}
+	address, call := i.addresses[i.target], func() { i.send(i.target, service) }
 	for _, h := range i.Hosts {
 		if h.Name == i.target {
 			address, call = h.GRPC, func() { _, _ = i.status(h, "shop") }

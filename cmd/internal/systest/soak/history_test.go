@@ -84,7 +84,7 @@ type history struct {
 func newHistory(s scenario) *history {
 	calls := map[string][]string{}
 	for _, caller := range callers {
-		calls[caller] = targets(caller)
+		calls[caller] = s.targets(caller)
 	}
 	for _, caller := range s.siteCallers() {
 		calls[caller] = append(slices.Clone(calls[caller]), siteService)

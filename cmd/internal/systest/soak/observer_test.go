@@ -33,14 +33,6 @@ const (
 	starvedLoad  = 10
 )
 
-// targets returns the services that a caller calls, apart from the site.
-func targets(caller string) []string {
-	if caller == "gateway" {
-		return []string{"egress"}
-	}
-	return services
-}
-
 // clients holds an *http.Client for each address.
 var clients sync.Map
 
@@ -83,7 +75,7 @@ func (d *deployment) record(caller, service string, send func() (status int, bod
 // traffic sends requests at a fixed rate, however long they take.
 func (d *deployment) traffic() (tasks []func(context.Context)) {
 	for _, caller := range callers {
-		for _, service := range targets(caller) {
+		for _, service := range d.scenario.targets(caller) {
 			tasks = append(tasks, func(ctx context.Context) {
 				var all sync.WaitGroup
 				defer all.Wait()

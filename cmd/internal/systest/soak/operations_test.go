@@ -27,6 +27,7 @@ type operation struct {
 	controls         []string // targets that it impairs itself, so that no fault may
 	survivesDataLoss bool     // a fault may erase or restore the store
 	anyGate          bool     // it uses the scenario's gate instead of compare
+	ownProxy         bool     // the proxy calls only the site, so its reports contain no residency decisions
 }
 
 var (
@@ -58,7 +59,7 @@ func init() {
 		},
 		"rollback-to-retired": {
 			prepare: (*site).retireVersion, run: (*site).rollBackToRetired,
-			weight: 3, stores: mostlySentinel,
+			weight: 3, stores: mostlySentinel, ownProxy: true,
 		},
 		"rollback-to-standby": {
 			prepare: (*site).failHotfix, run: (*site).rollBackToStandby,

@@ -55,6 +55,17 @@ func (s scenario) siteCallers() []string {
 	return []string{"proxy", "sdk"}
 }
 
+// targets returns the services that a caller calls, apart from the site.
+func (s scenario) targets(caller string) []string {
+	switch {
+	case caller == "gateway":
+		return []string{"egress"}
+	case caller == "proxy" && operations[s.operation].ownProxy && slices.Contains(s.siteCallers(), caller):
+		return nil
+	}
+	return services
+}
+
 // affects reports whether a fault has one of these targets.
 func (s scenario) affects(targets ...string) bool {
 	return slices.ContainsFunc(s.faults, fault{targets: targets}.conflicts)
