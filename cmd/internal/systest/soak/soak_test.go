@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 }
 
 // coveringSeeds have every action and operation between them.
-var coveringSeeds = []uint64{404, 921, 1943, 2015, 3078, 3086, 3557, 4207, 4676, 5683, 5783, 5899}
+var coveringSeeds = []uint64{70, 486, 921, 1943, 2015, 3078, 3086, 3557, 3662, 3884, 4676, 5899}
 
 func selectedSeeds() (seeds []uint64, err error) {
 	if *firstSeed == "cover" {
