@@ -3,8 +3,11 @@ package host
 import (
 	"context"
 
+	"google.golang.org/grpc"
+
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 
+	"github.com/dodona-project/dodona/host/internal/wiring/httpserver"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -20,3 +23,6 @@ func FindProxies(ctx context.Context, h *Host, all []*controlplanev1.ProxyStatus
 		return nil
 	})
 }
+
+// Servers returns the servers of a host that is ready.
+func Servers(h *Host) (*grpc.Server, *httpserver.Server) { return h.grpc, h.http }
