@@ -95,6 +95,8 @@ type Scope struct {
 	Cap   string                    // scopes of this name share Most; empty = there is no bound
 	Most  int                       // tasks leased at once
 
+	Adaptive bool // under a Cap, start with few concurrent checks per address
+
 	Timeout time.Duration // of one attempt; 0 = Rules.Timeout
 	PerHost int           // raises the number of tasks that a host's checker runs concurrently
 }
@@ -151,6 +153,7 @@ type Broker struct {
 	log     hclog.Logger
 	metrics *metrics
 	streaks streaks
+	windows vendorWindows
 
 	syncMu  sync.Mutex // serializes sync and guards the next two fields
 	synced  map[group]syncState

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"slices"
 	"sort"
-	"strings"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -19,7 +18,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/crash"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/proxycheck"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
@@ -137,16 +135,11 @@ type claiming struct {
 	now      int64
 	live     map[string]*statev1.Checker // without the one that claims
 	tasks    []Task
-	fetching int                // tasks that the next run will take, once their records are fetched
-	took     []group            // scopes whose schedule changed
-	room     map[string]int     // under caps, by plane/cap
-	busy     map[capAddress]int // leased tasks
-}
-
-// capAddress is an addressHash under a cap.
-type capAddress struct {
-	capOf
-	hash string
+	fetching int            // tasks that the next run will take, once their records are fetched
+	took     []group        // scopes whose schedule changed
+	room     map[string]int // under caps, by plane/cap
+	caps     map[capOf]*statev1.CheckCap
+	loads    vendorLoads
 }
 
 // offer is what a claim knows of a scope.
@@ -169,7 +162,7 @@ func (b *Broker) claim(tx store.Tx, c Claim) (tasks []Task, next time.Duration, 
 	if err := cmp.Or(err, dueErr, laterErr); err != nil {
 		return nil, 0, err
 	}
-	run := claiming{Broker: b, Claim: c, own: own, tx: tx, now: now, live: live, room: map[string]int{}, busy: map[capAddress]int{}}
+	run := claiming{Broker: b, Claim: c, own: own, tx: tx, now: now, live: live, room: map[string]int{}, caps: map[capOf]*statev1.CheckCap{}, loads: vendorLoads{}}
 	for scopes := range slices.Chunk(b.order(due, now), claimTogether) {
 		if len(run.tasks) == c.Most {
 			break
@@ -307,7 +300,7 @@ func (c *claiming) cap(o *offer) error {
 	if _, known := c.room[of.member()]; known {
 		return nil
 	}
-	_, err := counted(c.tx, of.key())
+	record, err := counted(c.tx, of.key())
 	past, pastErr := c.tx.Scan(of.leased(), 0, uint64(c.now), 0)
 	leased, leasedErr := c.tx.Scan(of.leased(), uint64(c.now)+1, store.MaxScore, o.Scope.Most)
 	if err := cmp.Or(err, pastErr, leasedErr); err != nil {
@@ -318,10 +311,8 @@ func (c *claiming) cap(o *offer) error {
 			return err
 		}
 	}
-	for _, e := range leased {
-		_, hash, _ := strings.Cut(e.Member, " ")
-		c.busy[capAddress{of, hash}]++
-	}
+	c.caps[of] = record
+	c.loads.addLeases(of, leased)
 	c.room[of.member()] = o.Scope.Most - len(leased)
 	return nil
 }
@@ -339,8 +330,6 @@ func (c *claiming) may(o *offer, t *statev1.Check) bool {
 	interval := milliseconds(c.o.Rules.Interval)
 	late := t.Token != "" // somebody's lease ran out
 	switch by := t.GetHealth().GetBy(); {
-	case o.Cap != "" && c.busy[capAddress{capOf{o.group.plane, o.Cap}, addressHash(t)}] >= proxycheck.PerAddress:
-		return false
 	case slices.Contains(t.Tried, c.Checker) && c.now < t.DueMs+interval:
 		return false // handed over after an inconclusive result
 	case len(by) == 1 && by[0] == c.Checker && c.now < t.DueMs+interval && c.anotherOpinion(o, t):
@@ -350,7 +339,7 @@ func (c *claiming) may(o *offer, t *statev1.Check) bool {
 	case o.yields && !late && c.now < t.DueMs+milliseconds(c.o.Rules.round()) && !c.handedToHosts(o, t):
 		return false
 	}
-	return true
+	return c.vendorAllows(o, t)
 }
 
 // lease gives a task to the checker; nil when it may not have it, and stays when the
@@ -407,12 +396,13 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 		return nil, false, err
 	}
 	t.Generation++
-	t.Holder, t.IssuedMs, t.LeaseMs, t.Windowed = c.Checker, c.now, c.now+milliseconds(rules.lease()), c.own.Outside
-	if t.Capped, t.Cap = o.Cap != "", o.Cap; t.Capped {
+	t.Capped, t.Cap = o.Cap != "", o.Cap
+	if t.Capped {
 		if err := c.claimed(o, t); err != nil {
 			return nil, false, err
 		}
 	}
+	t.Holder, t.IssuedMs, t.LeaseMs, t.Windowed = c.Checker, c.now, c.now+milliseconds(rules.lease()), c.own.Outside
 	if err := saveCheck(c.tx, p, t); err != nil {
 		return nil, false, err
 	}
@@ -428,7 +418,7 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 func (c *claiming) claimed(o *offer, t *statev1.Check) error {
 	of := capOf{o.group.plane, o.Cap}
 	c.room[of.member()]--
-	c.busy[capAddress{of, addressHash(t)}]++
+	c.joinVendor(of, t)
 	return count(c.tx, of.key())
 }
 

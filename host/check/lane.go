@@ -44,7 +44,7 @@ func Brake(r Rules, sinceMs int64, targets int, began []int64, now int64) int64 
 }
 
 // observe counts an observation of a Reducer's task and has the plane decide.
-func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p place, t *statev1.Check, o Observation, r Report) (Effect, error) {
+func (b *Broker) observe(tx store.Tx, batch *reportBatch, plane Reducer, p place, t *statev1.Check, o Observation, r Report) (Effect, error) {
 	g, rules := group{p.plane, p.scope}, b.o.Rules.every(t.EveryMs)
 	s := Sighting{Task: t, Run: Reduce(rules, t.Health, o), Rules: rules, AtMs: o.AtMs, EgressIP: r.Subject.EgressIP, Protocol: r.Protocol}
 	s.Counts = (o.Result == success || o.Result == failure) && o.IssuedMs >= t.GetHealth().GetIssuedMs()
@@ -54,7 +54,10 @@ func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p pla
 	}
 	s.Reason = reason(&statev1.CheckSeen{Result: r.Result, ErrorClass: r.ErrorClass, Detail: r.Detail, Status: r.Status})
 	var err error
-	if s.Word, err = b.word(tx, margins, g, t, s); err != nil {
+	if s.Word, err = b.word(tx, batch.margins, g, t, s); err != nil {
+		return Effect{}, err
+	}
+	if err := limitBackoff(tx, batch.outages, g, t, s); err != nil {
 		return Effect{}, err
 	}
 	if s.Counts && t.Url != "" {
@@ -64,7 +67,7 @@ func (b *Broker) observe(tx store.Tx, margins brakeMargins, plane Reducer, p pla
 	}
 	effect, err := plane.Observe(tx, s)
 	if err == nil && s.Counts && s.Good {
-		err = b.well(tx, margins, g, t, effect, rules, o.AtMs)
+		err = b.well(tx, batch.margins, g, t, effect, rules, o.AtMs)
 	}
 	t.Health = s.Run
 	return effect, err

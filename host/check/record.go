@@ -49,14 +49,8 @@ func (c capOf) member() string { return c.plane + "/" + c.name }
 func (c capOf) key() string    { return "check-cap/" + c.member() }
 func (c capOf) leased() string { return "check-leased/" + c.member() } // index of leasedMember, by end of lease
 
-// leasedMember includes the address, so that a claim can count the leases of each address
-// without reading their tasks. Members that older hosts wrote have none, and expire.
-func leasedMember(p place, t *statev1.Check) string {
-	return p.scope + "/" + p.id + " " + addressHash(t)
-}
-
-func addressHash(t *statev1.Check) string {
-	return strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(t.Address))), 16)
+func shortHash(s string) string {
+	return strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(s))), 16)
 }
 
 func checkerKey(id string) string { return "checker/" + id }

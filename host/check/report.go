@@ -74,6 +74,7 @@ func (b *Broker) Report(ctx context.Context, checker string, reports []Report) (
 func (b *Broker) take(ctx context.Context, checker string, reports []Report, may func(store.ReadTx) error) ([]Receipt, error) {
 	var receipts []Receipt
 	var now time.Time
+	var batch reportBatch
 	err := b.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		receipts, now = make([]Receipt, 0, len(reports)), tx.Now()
 		if err := may(tx); err != nil {
@@ -83,9 +84,13 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 			return err
 		}
 		var touched []group
-		margins := brakeMargins{}
+		loads, err := readVendorLoads(tx, reports)
+		if err != nil {
+			return err
+		}
+		batch = reportBatch{margins: brakeMargins{}, outages: map[group]bool{}, vendors: vendorReports{loads: loads}}
 		if err := each(reports, func(r Report) error {
-			moved, reason, err := b.report(tx, margins, checker, r)
+			moved, reason, err := b.report(tx, &batch, checker, r)
 			receipts = append(receipts, Receipt{Accepted: reason == "", Reason: reason})
 			for _, g := range moved {
 				if !slices.Contains(touched, g) {
@@ -106,6 +111,7 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 		return nil, err
 	}
 	crash.Point("check.after-report") // it counts, and the checker does not know
+	b.windows.update(batch.vendors.outcomes)
 	for i, r := range receipts {
 		if r.Accepted {
 			b.streaks.observe(checker, reports[i], now)
@@ -117,8 +123,15 @@ func (b *Broker) take(ctx context.Context, checker string, reports []Report, may
 	return receipts, nil
 }
 
+// reportBatch is the state that the reports of one transaction share.
+type reportBatch struct {
+	margins brakeMargins
+	outages map[group]bool // see limitBackoff
+	vendors vendorReports
+}
+
 // report takes one report. moved are the scopes whose schedule changed.
-func (b *Broker) report(tx store.Tx, margins brakeMargins, checker string, r Report) (moved []group, refused string, err error) {
+func (b *Broker) report(tx store.Tx, batch *reportBatch, checker string, r Report) (moved []group, refused string, err error) {
 	p := place{r.Plane, r.Scope, r.ID}
 	plane := b.o.Planes[p.plane]
 	if plane == nil {
@@ -145,11 +158,18 @@ func (b *Broker) report(tx store.Tx, margins brakeMargins, checker string, r Rep
 	}
 	g, now := group{p.plane, p.scope}, tx.Now().UnixMilli()
 	o := Observation{Checker: checker, Result: r.Result, IssuedMs: t.IssuedMs, AtMs: now}
+	repeatLimit, err := batch.vendors.add(tx, t, r)
+	if err != nil {
+		return nil, "", err
+	}
+	if repeatLimit > 0 {
+		o.Result = inconclusive
+	}
 	moved = []group{g}
 	var next time.Duration
 	bad := false
 	if reducer, ok := plane.(Reducer); ok {
-		effect, err := b.observe(tx, margins, reducer, p, t, o, r)
+		effect, err := b.observe(tx, batch, reducer, p, t, o, r)
 		if err != nil {
 			return nil, "", err
 		}
@@ -181,7 +201,14 @@ func (b *Broker) report(tx store.Tx, margins brakeMargins, checker string, r Rep
 		return nil, "", err
 	}
 	t.Token, t.Holder, t.LeaseMs, t.Windowed, t.Capped, t.Cap = "", "", 0, false, false, ""
-	t.DueMs = now + milliseconds(b.drawn(next))
+	t.InFlight, t.RepeatLimit = 0, repeatLimit
+	if repeatLimit > 0 {
+		t.Repeats++
+		t.DueMs = repeatDue(b.o.Rules, now, t.Repeats)
+	} else {
+		t.Repeats = 0
+		t.DueMs = now + milliseconds(b.drawn(next))
+	}
 	if again, err := handOver(tx, plane, t, checker, r); err != nil {
 		return nil, "", err
 	} else if again {

@@ -47,6 +47,7 @@ func (b *Broker) Run(ctx context.Context) error {
 func (b *Broker) Look(ctx context.Context, all bool) error {
 	var forgotten error
 	if all {
+		b.windows.reset()
 		forgotten = b.forget(ctx)
 	}
 	return errors.Join(forgotten, b.sync(ctx, all), b.judge(ctx))

@@ -147,7 +147,7 @@ func (p *Pool) Scope(tx store.ReadTx, scope string) (check.Scope, error) {
 		return check.Scope{}, err
 	}
 	s := check.Scope{
-		Version: max(moved[0].Version, moved[1].Version), Probe: u.Check.Probe, Cap: u.Name, Most: int(u.Check.MaxInFlight),
+		Version: max(moved[0].Version, moved[1].Version), Probe: u.Check.Probe, Cap: u.Name, Most: int(u.Check.MaxInFlight), Adaptive: u.Check.Adaptive,
 		Level: map[string]controlplanev1.CheckLevel{basicScope: health.Basic, egressScope: health.Egress, targetScope: health.Target}[level],
 	}
 	if s.Timeout = min(checkStages*p.o.CheckTimeout, probe.MaxTimeout); s.Probe == poolconfig.DefaultProbe {
@@ -304,6 +304,8 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 		effect.Wait = o.Rules.Longest
 	case after.Health.Unadmitted && o.Good: // it is waiting for another check
 		effect.Wait = o.Rules.Interval
+	case level == health.Target && awaitsOutageEnd(after, o):
+		effect.Wait = min(effect.Wait, p.o.CheckInterval)
 	}
 	if !proto.Equal(before.Health, after.Health) {
 		if err := store.Save(tx, healthKey(proxy.Id), after.Health); err != nil {
@@ -319,6 +321,13 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 		effect.Well = vital(u.Name, proxy.Id)
 	}
 	return effect, p.found(tx, rules, proxy, after, o.EgressIP, o.AtMs)
+}
+
+// awaitsOutageEnd reports whether an unused proxy failed a URL that no other proxy has reached
+// since. The target's own interval may be too long to wait for the end of such an outage.
+func awaitsOutageEnd(p health.Proxy, o check.Sighting) bool {
+	unused := p.Health.Unadmitted || p.State == ownership.Unhealthy
+	return unused && o.Run.Failures > 0 && !o.Run.PassedElsewhere
 }
 
 // found writes what is known of a proxy now, where that is something else than before:

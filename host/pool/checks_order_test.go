@@ -3,6 +3,7 @@ package pool_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -86,7 +87,7 @@ func TestFirstChecksPrecedeNewerOverdueOnes(t *testing.T) {
 }
 
 func TestChecksAreLimitedPerAddress(t *testing.T) {
-	onEachStore(t, roomy, func(t *testing.T, c *clinic) {
+	onEachStore(t, strings.Replace(roomy, "maxInFlight: 100", "maxInFlight: 100, adaptive: true", 1), func(t *testing.T, c *clinic) {
 		c.checker("one", allLevels...)
 		c.checker("two", allLevels...)
 		var logins []pool.Listed

@@ -1,15 +1,11 @@
-// Package proxycheck has the settings of proxy checks that dona pool check shares with the host,
-// and that are not part of the public Go API.
+// Package proxycheck has the settings and concurrency rules of proxy checks that dona pool check
+// shares with the host, and that are not part of the public Go API.
 package proxycheck
 
 import (
 	"cmp"
 	"context"
 )
-
-// PerAddress limits the concurrent checks of an upstream's proxies at one host:port. Vendors sell
-// many logins for one address, and limit the connections of the whole account.
-const PerAddress = 16
 
 type (
 	userAgentKey struct{}

@@ -110,7 +110,7 @@ func unique(v strict.Value, into *string, taken map[string]bool) {
 func (p *parser) upstream(v strict.Value, taken map[string]bool) Upstream {
 	u := Upstream{
 		Enabled: true, CapacityPerProxy: DefaultCapacity, TTL: DefaultTTL,
-		Check: Check{Basic: true, MaxInFlight: DefaultMaxInFlight, Probe: DefaultProbe},
+		Check: Check{Basic: true, MaxInFlight: DefaultMaxInFlight, Adaptive: true, Probe: DefaultProbe},
 	}
 	ttl := v
 	var static []listed
@@ -160,12 +160,22 @@ func classes(v strict.Value) (all []target.Class) {
 }
 
 func check(v strict.Value, c *Check) {
+	adaptiveSet := false
 	v.Fields(strict.Fields{
 		"basic": func(v strict.Value) { v.Bool(&c.Basic) },
 		"egress": func(v strict.Value) {
 			v.Fields(strict.Fields{"url": func(v strict.Value) { v.String(&c.EgressURL, webURL) }}, "url")
 		},
-		"maxInFlight": func(v strict.Value) { v.Uint(&c.MaxInFlight, 1, MaxInFlight) },
+		"maxInFlight": func(v strict.Value) {
+			v.Uint(&c.MaxInFlight, 1, MaxInFlight)
+			if !adaptiveSet {
+				c.Adaptive = false
+			}
+		},
+		"adaptive": func(v strict.Value) {
+			v.Bool(&c.Adaptive)
+			adaptiveSet = true
+		},
 		"probe":       func(v strict.Value) { v.String(&c.Probe, limits.Name) },
 		"probeConfig": func(v strict.Value) { c.ProbeConfig = pluginConfig(v) },
 	})

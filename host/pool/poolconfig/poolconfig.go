@@ -137,6 +137,7 @@ type Check struct {
 	Basic       bool
 	EgressURL   string // empty = no EGRESS checks
 	MaxInFlight uint32 // checks of the upstream at once, of all levels together
+	Adaptive    bool   // start with few concurrent checks per address; the default unless maxInFlight is set
 	Probe       string
 	ProbeConfig map[string]any // as JSON holds it; nil = none
 }

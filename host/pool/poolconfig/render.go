@@ -92,6 +92,7 @@ type checkDoc struct {
 	Basic       *bool          `yaml:"basic,omitempty"`
 	Egress      *egressDoc     `yaml:"egress,omitempty"`
 	MaxInFlight uint32         `yaml:"maxInFlight,omitempty"`
+	Adaptive    bool           `yaml:"adaptive,omitempty"`
 	Probe       string         `yaml:"probe,omitempty"`
 	ProbeConfig map[string]any `yaml:"probeConfig,omitempty"`
 }
@@ -196,8 +197,9 @@ func upstreamDocOf(u Upstream) upstreamDoc {
 	if u.Check.EgressURL != "" {
 		c.Egress = &egressDoc{URL: u.Check.EgressURL}
 	}
-	if u.Check.MaxInFlight != DefaultMaxInFlight {
+	if u.Check.MaxInFlight != DefaultMaxInFlight || !u.Check.Adaptive {
 		c.MaxInFlight = u.Check.MaxInFlight
+		c.Adaptive = u.Check.Adaptive
 	}
 	if u.Check.Probe != DefaultProbe {
 		c.Probe = u.Check.Probe

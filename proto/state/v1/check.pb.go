@@ -57,7 +57,10 @@ type Check struct {
 	Lane          string        `protobuf:"bytes,23,opt,name=lane,proto3" json:"lane,omitempty"`                       // with whom it is braked; see CheckGroup
 	Capped        bool          `protobuf:"varint,24,opt,name=capped,proto3" json:"capped,omitempty"`                  // the lease is in index check-leased/<plane>/<cap>
 	Cap           string        `protobuf:"bytes,25,opt,name=cap,proto3" json:"cap,omitempty"`
-	HintOnly      bool          `protobuf:"varint,35,opt,name=hint_only,json=hintOnly,proto3" json:"hint_only,omitempty"` // the last holder could try only the hinted protocol, so its failure is inconclusive
+	HintOnly      bool          `protobuf:"varint,35,opt,name=hint_only,json=hintOnly,proto3" json:"hint_only,omitempty"`          // the last holder could try only the hinted protocol, so its failure is inconclusive
+	InFlight      uint32        `protobuf:"varint,36,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`          // leases at the proxy's host name when it was leased, including its own
+	Repeats       uint32        `protobuf:"varint,37,opt,name=repeats,proto3" json:"repeats,omitempty"`                            // rejections in a row that did not count, because other checks were in flight
+	RepeatLimit   uint32        `protobuf:"varint,38,opt,name=repeat_limit,json=repeatLimit,proto3" json:"repeat_limit,omitempty"` // concurrent checks at the host name for the repeat; 0 = its result counts
 	Health        *CheckHealth  `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
 	Seen          *CheckSeen    `protobuf:"bytes,16,opt,name=seen,proto3" json:"seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -290,6 +293,27 @@ func (x *Check) GetHintOnly() bool {
 	return false
 }
 
+func (x *Check) GetInFlight() uint32 {
+	if x != nil {
+		return x.InFlight
+	}
+	return 0
+}
+
+func (x *Check) GetRepeats() uint32 {
+	if x != nil {
+		return x.Repeats
+	}
+	return 0
+}
+
+func (x *Check) GetRepeatLimit() uint32 {
+	if x != nil {
+		return x.RepeatLimit
+	}
+	return 0
+}
+
 func (x *Check) GetHealth() *CheckHealth {
 	if x != nil {
 		return x.Health
@@ -308,7 +332,7 @@ func (x *Check) GetSeen() *CheckSeen {
 type CheckHealth struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Health          v1.Health              `protobuf:"varint,1,opt,name=health,proto3,enum=controlplane.v1.Health" json:"health,omitempty"` // UNSPECIFIED = not checked yet
-	Failures        uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`                         // in a row
+	Failures        uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`                         // in a row; of a proxy, without those that do not extend its backoff
 	Successes       uint32                 `protobuf:"varint,3,opt,name=successes,proto3" json:"successes,omitempty"`                       // in a row
 	FailingMs       int64                  `protobuf:"varint,4,opt,name=failing_ms,json=failingMs,proto3" json:"failing_ms,omitempty"`      // first failure of the run; 0 = not failing
 	By              []string               `protobuf:"bytes,5,rep,name=by,proto3" json:"by,omitempty"`                                      // checkers that saw the run's failures, at most 2
@@ -650,12 +674,13 @@ func (x *CheckLane) GetPassedMs() int64 {
 
 // check-cap/<plane>/<cap>: written by each claim of it, so that two of them do not count
 // the same leases. Index check-leased/<plane>/<cap>, score end of lease in ms:
-// "<scope>/<id> <CRC-32 of the address>". Soft.
+// "<scope>/<id> <CRC-32 of the address> <CRC-32 of the host name> <repeats>". Soft.
 type CheckCap struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Claims        uint64                 `protobuf:"varint,1,opt,name=claims,proto3" json:"claims,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Claims           uint64                 `protobuf:"varint,1,opt,name=claims,proto3" json:"claims,omitempty"`
+	RepeatAcceptedMs map[string]int64       `protobuf:"bytes,2,rep,name=repeat_accepted_ms,json=repeatAcceptedMs,proto3" json:"repeat_accepted_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by CRC-32 of the host name: when a repeated check was last accepted
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CheckCap) Reset() {
@@ -693,6 +718,13 @@ func (x *CheckCap) GetClaims() uint64 {
 		return x.Claims
 	}
 	return 0
+}
+
+func (x *CheckCap) GetRepeatAcceptedMs() map[string]int64 {
+	if x != nil {
+		return x.RepeatAcceptedMs
+	}
+	return nil
 }
 
 // pool/health/<proxy id>: what is known of a proxy beside its state. Soft.
@@ -989,7 +1021,7 @@ var File_state_v1_check_proto protoreflect.FileDescriptor
 
 const file_state_v1_check_proto_rawDesc = "" +
 	"\n" +
-	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\x99\a\n" +
+	"\x14state/v1/check.proto\x12\bstate.v1\x1a\"controlplane/v1/controlplane.proto\"\xf3\a\n" +
 	"\x05Check\x12\x14\n" +
 	"\x05plane\x18\x01 \x01(\tR\x05plane\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x0e\n" +
@@ -1022,7 +1054,10 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\x04lane\x18\x17 \x01(\tR\x04lane\x12\x16\n" +
 	"\x06capped\x18\x18 \x01(\bR\x06capped\x12\x10\n" +
 	"\x03cap\x18\x19 \x01(\tR\x03cap\x12\x1b\n" +
-	"\thint_only\x18# \x01(\bR\bhintOnly\x12-\n" +
+	"\thint_only\x18# \x01(\bR\bhintOnly\x12\x1b\n" +
+	"\tin_flight\x18$ \x01(\rR\binFlight\x12\x18\n" +
+	"\arepeats\x18% \x01(\rR\arepeats\x12!\n" +
+	"\frepeat_limit\x18& \x01(\rR\vrepeatLimit\x12-\n" +
 	"\x06health\x18\x0f \x01(\v2\x15.state.v1.CheckHealthR\x06health\x12'\n" +
 	"\x04seen\x18\x10 \x01(\v2\x13.state.v1.CheckSeenR\x04seen\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
@@ -1065,9 +1100,13 @@ const file_state_v1_check_proto_rawDesc = "" +
 	"\tCheckLane\x12\x18\n" +
 	"\atargets\x18\x01 \x01(\rR\atargets\x12\x1b\n" +
 	"\tbraked_ms\x18\x02 \x01(\x03R\bbrakedMs\x12\x1b\n" +
-	"\tpassed_ms\x18\x03 \x01(\x03R\bpassedMs\"\"\n" +
+	"\tpassed_ms\x18\x03 \x01(\x03R\bpassedMs\"\xbf\x01\n" +
 	"\bCheckCap\x12\x16\n" +
-	"\x06claims\x18\x01 \x01(\x04R\x06claims\"\xc9\x02\n" +
+	"\x06claims\x18\x01 \x01(\x04R\x06claims\x12V\n" +
+	"\x12repeat_accepted_ms\x18\x02 \x03(\v2(.state.v1.CheckCap.RepeatAcceptedMsEntryR\x10repeatAcceptedMs\x1aC\n" +
+	"\x15RepeatAcceptedMsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xc9\x02\n" +
 	"\vProxyHealth\x12\x1d\n" +
 	"\n" +
 	"basic_good\x18\x01 \x01(\rR\tbasicGood\x12\x1f\n" +
@@ -1118,7 +1157,7 @@ func file_state_v1_check_proto_rawDescGZIP() []byte {
 	return file_state_v1_check_proto_rawDescData
 }
 
-var file_state_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_state_v1_check_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_state_v1_check_proto_goTypes = []any{
 	(*Check)(nil),                    // 0: state.v1.Check
 	(*CheckHealth)(nil),              // 1: state.v1.CheckHealth
@@ -1131,28 +1170,30 @@ var file_state_v1_check_proto_goTypes = []any{
 	(*Checker)(nil),                  // 8: state.v1.Checker
 	nil,                              // 9: state.v1.Check.LabelsEntry
 	nil,                              // 10: state.v1.CheckGroup.LanesEntry
-	(v1.CheckLevel)(0),               // 11: controlplane.v1.CheckLevel
-	(v1.Health)(0),                   // 12: controlplane.v1.Health
-	(v1.HealthObservation_Result)(0), // 13: controlplane.v1.HealthObservation.Result
-	(v1.ErrorClass)(0),               // 14: controlplane.v1.ErrorClass
+	nil,                              // 11: state.v1.CheckCap.RepeatAcceptedMsEntry
+	(v1.CheckLevel)(0),               // 12: controlplane.v1.CheckLevel
+	(v1.Health)(0),                   // 13: controlplane.v1.Health
+	(v1.HealthObservation_Result)(0), // 14: controlplane.v1.HealthObservation.Result
+	(v1.ErrorClass)(0),               // 15: controlplane.v1.ErrorClass
 }
 var file_state_v1_check_proto_depIdxs = []int32{
 	9,  // 0: state.v1.Check.labels:type_name -> state.v1.Check.LabelsEntry
-	11, // 1: state.v1.Check.level:type_name -> controlplane.v1.CheckLevel
+	12, // 1: state.v1.Check.level:type_name -> controlplane.v1.CheckLevel
 	1,  // 2: state.v1.Check.health:type_name -> state.v1.CheckHealth
 	2,  // 3: state.v1.Check.seen:type_name -> state.v1.CheckSeen
-	12, // 4: state.v1.CheckHealth.health:type_name -> controlplane.v1.Health
-	13, // 5: state.v1.CheckSeen.result:type_name -> controlplane.v1.HealthObservation.Result
-	14, // 6: state.v1.CheckSeen.error_class:type_name -> controlplane.v1.ErrorClass
+	13, // 4: state.v1.CheckHealth.health:type_name -> controlplane.v1.Health
+	14, // 5: state.v1.CheckSeen.result:type_name -> controlplane.v1.HealthObservation.Result
+	15, // 6: state.v1.CheckSeen.error_class:type_name -> controlplane.v1.ErrorClass
 	10, // 7: state.v1.CheckGroup.lanes:type_name -> state.v1.CheckGroup.LanesEntry
-	7,  // 8: state.v1.ProxyHealth.denied:type_name -> state.v1.DeniedTarget
-	11, // 9: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
-	4,  // 10: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	11, // 8: state.v1.CheckCap.repeat_accepted_ms:type_name -> state.v1.CheckCap.RepeatAcceptedMsEntry
+	7,  // 9: state.v1.ProxyHealth.denied:type_name -> state.v1.DeniedTarget
+	12, // 10: state.v1.Checker.levels:type_name -> controlplane.v1.CheckLevel
+	4,  // 11: state.v1.CheckGroup.LanesEntry.value:type_name -> state.v1.CheckLane
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_check_proto_init() }
@@ -1166,7 +1207,7 @@ func file_state_v1_check_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_check_proto_rawDesc), len(file_state_v1_check_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

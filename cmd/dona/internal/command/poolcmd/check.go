@@ -29,6 +29,7 @@ The exit code is 0 if a proxy works, 1 if none does, and 3 if the list is unread
 		Args: cliapp.Args("LIST"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			o.List = args[0]
+			o.ConcurrencySet = cmd.Flags().Changed("concurrency")
 			if info, statErr := os.Stat(o.List); o.List == "-" || statErr == nil && info.Mode()&os.ModeNamedPipe != 0 {
 				if o.Piped, err = readPipe(cmd.Context(), a, o.List); err != nil {
 					return cliapp.Configf("%v", err)

@@ -28,6 +28,7 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 		Args: cliapp.Args("LIST"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.List = args[0]
+			o.ConcurrencySet = cmd.Flags().Changed("concurrency")
 			setup, err := poolserve.New(o)
 			switch {
 			case err != nil:
@@ -89,6 +90,6 @@ func listFlags(cmd *cobra.Command, o *poolserve.Options) {
 	fl.StringVar(&o.CheckURL, "check-url", "", "URL that a proxy must fetch successfully before it is used")
 	fl.StringVar(&o.CheckBody, "check-body", "", "text that the response from --check-url must contain")
 	fl.StringVar(&o.CheckUserAgent, "check-user-agent", "", "User-Agent for --check-url (default dodona-probe)")
-	fl.IntVar(&o.Concurrency, "concurrency", 512, "concurrent checks, 1 to 512; at most 16 per proxy address")
+	fl.IntVar(&o.Concurrency, "concurrency", 512, "concurrent checks, 1 to 512; unless it is set, each proxy address starts with 16")
 	fl.StringVar(&o.ProxyCA, "proxy-ca", "", "PEM file with the CA of HTTPS proxies (default: the system's)")
 }

@@ -99,25 +99,33 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results, tick := make(chan checked, len(entries)), time.NewTicker(time.Second)
+	settings := s.config.Upstreams[0].Check
+	concurrency := min(int(settings.MaxInFlight), maxChecks())
+	results, tick := make(chan checked, concurrency), time.NewTicker(time.Second)
 	defer tick.Stop()
 	failures, working := map[string][]checked{}, 0
-	ready, waiting := limitPerAddress(entries)
-	concurrency := min(int(s.config.Upstreams[0].Check.MaxInFlight), maxChecks())
-	for started, done := 0, 0; done < len(entries); {
-		for ; started < len(ready) && started-done < concurrency; started++ {
-			go func(e proxylist.Entry) { results <- run(ctx, e) }(ready[started])
+	plan := newSchedule(entries, settings.Adaptive)
+	for inFlight, done := 0, 0; done < len(entries); {
+		for ; inFlight < concurrency; inFlight++ {
+			e, ok := plan.start()
+			if !ok {
+				break
+			}
+			go func() { results <- run(ctx, e) }()
 		}
+		var final []checked
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
 			progress(fmt.Sprintf("checked %d of %d, %d working", done, len(entries), working))
 		case c := <-results:
-			if queue := waiting[c.Address()]; len(queue) > 0 {
-				ready, waiting[c.Address()] = append(ready, queue[0]), queue[1:]
-			}
-			if done++; c.reply.Result != controlplanev1.HealthObservation_RESULT_SUCCESS {
+			inFlight--
+			final = plan.finish(c)
+		}
+		done += len(final)
+		for _, c := range final {
+			if c.reply.Result != controlplanev1.HealthObservation_RESULT_SUCCESS {
 				kind := c.cause() + c.hint()
 				failures[kind] = append(failures[kind], c)
 				continue
@@ -134,21 +142,6 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 	}
 	progress(fmt.Sprintf("%d of %d proxies passed", working, len(entries)))
 	return nil
-}
-
-// limitPerAddress separates the entries that may be checked concurrently from those that must wait
-// for another check of their address.
-func limitPerAddress(entries []proxylist.Entry) (ready []proxylist.Entry, waiting map[string][]proxylist.Entry) {
-	waiting, counts := map[string][]proxylist.Entry{}, map[string]int{}
-	for _, e := range entries {
-		address := e.Address()
-		if counts[address]++; counts[address] <= proxycheck.PerAddress {
-			ready = append(ready, e)
-		} else {
-			waiting[address] = append(waiting[address], e)
-		}
-	}
-	return ready, waiting
 }
 
 // checker returns a function that runs the host's probe with the pool's settings.

@@ -49,6 +49,7 @@ type Options struct {
 	CheckUserAgent                   string
 	CheckInterval                    time.Duration
 	Concurrency                      int
+	ConcurrencySet                   bool // by the user, so it also applies to one address
 }
 
 // DefaultRetries is the gateway's default.
@@ -108,7 +109,7 @@ func (s *Setup) configurePool(o Options) error {
 		return err
 	}
 	// A URL check includes a handshake, so a separate one runs only on request.
-	check := mapping{"basic": o.CheckURL == "" || o.CheckTarget != "", "probeConfig": probe, "maxInFlight": o.Concurrency}
+	check := mapping{"basic": o.CheckURL == "" || o.CheckTarget != "", "probeConfig": probe, "maxInFlight": o.Concurrency, "adaptive": !o.ConcurrencySet}
 	upstream := mapping{"name": upstreamName, "protocol": o.Protocol, "source": source, "capacityPerProxy": o.Capacity, "check": check}
 	routing := withoutZeros(mapping{
 		"name": routingName, "upstreams": []mapping{{"name": upstreamName}}, "onUnavailable": "wait", "strategy": o.Strategy,

@@ -1,0 +1,130 @@
+package poolserve
+
+import (
+	"github.com/dodona-project/dodona/host/pool/proxylist"
+	"github.com/dodona-project/dodona/internal/proxycheck"
+)
+
+// schedule decides which entries of a list are checked next, by the rules of package
+// proxycheck. The caller enforces the overall concurrency.
+type schedule struct {
+	adaptive bool
+	vendors  map[string]*vendor // by host name
+	ready    []proxylist.Entry  // within their vendor's limits
+}
+
+// vendor holds the checks of one host name. They run in rounds: first every entry, and then
+// those that were rejected.
+type vendor struct {
+	window proxycheck.Window
+	queues map[string]*queue // by address; a round of repeats has one for all addresses
+
+	// Of the current round.
+	limit      int // 0 in the first round
+	unfinished int
+	inFlight   int
+	peak       int
+	accepted   int
+	rejected   []checked
+}
+
+type queue struct {
+	waiting  []proxylist.Entry
+	released int // ready or in flight
+}
+
+func newSchedule(entries []proxylist.Entry, adaptive bool) *schedule {
+	s := &schedule{adaptive: adaptive, vendors: map[string]*vendor{}}
+	for _, e := range entries {
+		if s.vendors[e.Host] == nil {
+			s.vendors[e.Host] = &vendor{queues: map[string]*queue{}}
+		}
+		s.add(s.vendors[e.Host], e)
+	}
+	return s
+}
+
+func (v *vendor) queueOf(e proxylist.Entry) *queue {
+	key := ""
+	if v.limit == 0 {
+		key = e.Address()
+	}
+	if v.queues[key] == nil {
+		v.queues[key] = &queue{}
+	}
+	return v.queues[key]
+}
+
+func (s *schedule) add(v *vendor, e proxylist.Entry) {
+	v.unfinished++
+	q := v.queueOf(e)
+	q.waiting = append(q.waiting, e)
+	s.release(v, q)
+}
+
+// release makes as many waiting entries ready as their limit allows.
+func (s *schedule) release(v *vendor, q *queue) {
+	n := len(q.waiting)
+	if v.limit > 0 {
+		n = min(n, v.limit-q.released)
+	} else if s.adaptive {
+		n = min(n, max(v.window.Limit()-q.released, 0))
+	}
+	s.ready = append(s.ready, q.waiting[:n]...)
+	q.waiting = q.waiting[n:]
+	q.released += n
+}
+
+// start returns the next entry to check, if one is ready.
+func (s *schedule) start() (proxylist.Entry, bool) {
+	if len(s.ready) == 0 {
+		return proxylist.Entry{}, false
+	}
+	e := s.ready[0]
+	s.ready = s.ready[1:]
+	v := s.vendors[e.Host]
+	v.inFlight++
+	v.peak = max(v.peak, v.inFlight)
+	return e, true
+}
+
+// finish records a result, and returns the results that are now final.
+func (s *schedule) finish(c checked) (final []checked) {
+	v := s.vendors[c.Host]
+	outcome := proxycheck.Outcome{Result: c.reply.Result, Class: c.reply.ErrorClass, Status: c.reply.Status, Latency: c.latency}
+	v.inFlight--
+	v.unfinished--
+	v.window = v.window.After(outcome)
+	if outcome.Accepted() {
+		v.accepted++
+	}
+	if outcome.Rejected() {
+		v.rejected = append(v.rejected, c)
+	} else {
+		final = append(final, c)
+	}
+	q := v.queueOf(c.Entry)
+	q.released--
+	s.release(v, q)
+	if v.unfinished == 0 {
+		final = append(final, s.endRound(v)...)
+	}
+	return final
+}
+
+// endRound starts a round for the rejected checks, or returns them if their rejections count.
+func (s *schedule) endRound(v *vendor) (final []checked) {
+	rejected := v.rejected
+	limit := proxycheck.RepeatLimit(v.peak, v.limit)
+	if limit == 0 || v.accepted == 0 {
+		return rejected
+	}
+	if v.limit > 0 { // the vendor has a limit, and this round has measured it
+		limit = min(limit, max(v.accepted, proxycheck.MinWindow))
+	}
+	*v = vendor{limit: limit, queues: map[string]*queue{}}
+	for _, c := range rejected {
+		s.add(v, c.Entry)
+	}
+	return nil
+}
