@@ -82,7 +82,8 @@ type deployment struct {
 	poolConfig string
 	site       *site              // nil without automatic rollouts
 	replica    *systest.Redis     // only of replicatedStore
-	sentinels  *redistest.Network // only of sentinelStore
+	sentinels  *redistest.Group   // only of sentinelStore
+	network    *redistest.Network // of sentinels, if a fault partitions them
 
 	operating sync.Mutex   // serializes rollouts and the recovery of the store
 	unhealed  atomic.Int32 // faults that have not ended
@@ -134,8 +135,8 @@ func (d *deployment) startCluster(system *systest.System) {
 		d.replica = system.StartReplica(master)
 		d.Cluster = system.StartClusterOn(master, settings+"store.redis.replicas: 1\n", hosts...)
 	case sentinelStore:
-		d.startSentinels(system)
-		d.Cluster = system.StartClusterAt(d.sentinels.Join, settings+"store.redis.replicas: 2\n", hosts...)
+		storeURL := d.startSentinels(system)
+		d.Cluster = system.StartClusterAt(storeURL, settings+"store.redis.replicas: 2\n", hosts...)
 	}
 	if d.Redis != nil {
 		d.processes["redis"] = d.Redis.Process

@@ -36,8 +36,16 @@ const (
 var failovers = []string{"planned-failover", "kill-master", "cut-off-master"}
 
 // startSentinels starts a master, two replicas and three Sentinels, and keeps their logs with the others.
-func (d *deployment) startSentinels(system *systest.System) {
-	d.sentinels = redistest.StartNetwork(d.t, 2, masterDownAfter, redistest.Safe...)
+func (d *deployment) startSentinels(system *systest.System) (storeURL func(host string) string) {
+	partitions := func(f fault) bool { return f.action == "cut-off-master" }
+	if slices.ContainsFunc(d.scenario.faults, partitions) { // the relays are costly
+		d.network = redistest.StartNetwork(d.t, 2, masterDownAfter, redistest.Safe...)
+		d.sentinels = d.network.Group
+		storeURL = d.network.Join
+	} else {
+		d.sentinels = redistest.StartGroup(d.t, 2, masterDownAfter, redistest.Safe...)
+		storeURL = func(string) string { return d.sentinels.URL() }
+	}
 	for _, server := range d.sentinels.Servers {
 		// Redis's default. A failover lasts until the replicas have synchronized.
 		server.Do("CONFIG", "SET", "repl-diskless-sync-delay", "5")
@@ -49,6 +57,7 @@ func (d *deployment) startSentinels(system *systest.System) {
 			}
 		}
 	})
+	return storeURL
 }
 
 func (d *deployment) nodeLog(node *redistest.Server) string {
@@ -65,7 +74,7 @@ func (i injection) failOver() error {
 	client := i.sentinels.Sentinels[0].Client()
 	defer func() { _ = client.Close() }()
 	for start := time.Now(); ; time.Sleep(500 * time.Millisecond) {
-		err := client.Do(i.t.Context(), "SENTINEL", "FAILOVER", i.sentinels.Group.Name).Err()
+		err := client.Do(i.t.Context(), "SENTINEL", "FAILOVER", i.sentinels.Name).Err()
 		if err == nil {
 			i.wait()
 			return nil
@@ -87,14 +96,14 @@ func (i injection) killMaster() error {
 func (i injection) cutOffMaster() error {
 	master := i.sentinels.Master(i.t).Name()
 	if i.detail == hostsWithMaster {
-		i.sentinels.Split(append([]string{master}, hostNames...)...)
+		i.network.Split(append([]string{master}, hostNames...)...)
 	} else {
-		i.sentinels.Cut(func(from, to string) bool {
+		i.network.Cut(func(from, to string) bool {
 			betweenNodes := !slices.Contains(hostNames, from) && !slices.Contains(hostNames, to)
 			return betweenNodes && (from == master || to == master)
 		})
 	}
-	defer i.sentinels.Heal()
+	defer i.network.Heal()
 	i.wait()
 	return nil
 }
@@ -107,7 +116,7 @@ func (d *deployment) sentinelsSettled() error {
 	ports := map[string]bool{}
 	for _, sentinel := range d.sentinels.Sentinels {
 		client := sentinel.Client()
-		query := redis.NewMapStringStringCmd(d.t.Context(), "SENTINEL", "MASTER", d.sentinels.Group.Name)
+		query := redis.NewMapStringStringCmd(d.t.Context(), "SENTINEL", "MASTER", d.sentinels.Name)
 		if err := errors.Join(client.Process(d.t.Context(), query), client.Close()); err != nil {
 			return err
 		}
