@@ -48,6 +48,12 @@ func (c *Controller) Idle(service string, version uint64) bool {
 	return w != nil && version <= w.revision && !w.services[service]
 }
 
+// AllIdle reports whether every service was idle at the last tick. It does not read the store.
+func (c *Controller) AllIdle() bool {
+	w := c.watched.Load()
+	return w == nil || len(w.services) == 0
+}
+
 // ReportKeys lists the records that Report reads for these variants, for prefetching.
 func (c *Controller) ReportKeys(service string, variants []string) []string {
 	keys := []string{recordKey(service)}

@@ -28,7 +28,7 @@ func newSite(t *testing.T, c *systest.Cluster, standby string) *site {
 }
 
 func (s *site) run(name, variant string) *systest.Process {
-	return s.Start(name, s.Link().Env(), s.Program("dona"), "run", "web", "--identity", s.identity, "--variant", variant,
+	return s.Start(name, s.Link().Env(), s.Program("dona"), "run", "web", "--identity", s.identity, "--variant", variant, "--region", "eu",
 		"--drain-timeout", "10m", "--", systest.Tool(s.t, "python3"), "-m", "http.server", "--bind", "127.0.0.1", "--directory", s.t.TempDir(), "{port}")
 }
 
@@ -155,4 +155,34 @@ func TestUnreplicatedRollbackStopsNothing(t *testing.T) {
 	if code := v2.Wait(); code != 6 {
 		t.Errorf("v2 exited with %d", code)
 	}
+}
+
+// A residency rule makes every report a durable write.
+func TestBadCanaryIsRolledBackWithoutReplicas(t *testing.T) {
+	systest.Long(t)
+	system := systest.New(t, systest.Programs(t))
+	master := system.StartRedis()
+	replica := system.StartReplica(master)
+	s := newSite(t, system.StartClusterOn(master, "store.redis.replicas: 1\n", "a"), "10m")
+	s.MustDona("apply -f", s.Write("web.yaml", "service: web\npolicy: {residency: {allowed_regions: [eu], rule_id: eu-only}}\nrollout: {auto: true, steps: [50, 100], step: 10m}"))
+	s.run("v1", "v1")
+	s.awaitVariant("v1", "SERVING")
+	_, url := s.startProxy("proxy", s.Link(), 1)
+	broken := systest.Serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
+	s.Start("v2", s.Link().Env(), s.Program("dona"), "register", "web", "--identity", s.identity, "--variant", "v2", "--region", "eu", "--address", broken)
+	systest.Eventually(t, func() error {
+		status, err := s.api().GetStatus(t.Context(), &donav1.GetStatusRequest{Service: "web"})
+		weights := status.GetConfig().GetWeights()
+		if err == nil && (len(weights) != 2 || weights[0].Weight != 50) {
+			err = fmt.Errorf("weights: %v", weights)
+		}
+		return err
+	})
+
+	replica.Kill()
+	systest.Until(t, "the host misses its replica", func() bool {
+		return strings.Contains(string(s.MustDona("store info")), "durable writes are rejected")
+	})
+	s.visited = url
+	s.awaitVariant("v2", "QUARANTINED")
 }

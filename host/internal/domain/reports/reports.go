@@ -22,6 +22,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
+	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -216,6 +217,11 @@ type reportResult struct {
 
 // commit counts reports of equal durability in one transaction and finishes them.
 func (r *Ingester) commit(ctx context.Context, group []*report, grouped bool) {
+	// A caller sends one batch at a time, so one that waits for a replica would keep a bad canary's
+	// calls from being counted, whichever service it is about.
+	if r.rollouts != nil && !r.rollouts.AllIdle() {
+		ctx = replication.Optional(ctx)
+	}
 	var t *reportTx
 	var txErr error
 	update := func(priority store.Priority, storeFull bool) error {

@@ -45,5 +45,6 @@ type rolloutCounter interface {
 	ReportOpen(tx store.Tx, service, reporter string, calls []*donav1.OpenCalls) error
 	Measuring(tx store.ReadTx, service string) (bool, error)
 	WasMeasuring(service string) bool
+	AllIdle() bool
 	ReportKeys(service string, variants []string) []string
 }
