@@ -2774,9 +2774,11 @@ type SetFlagRequest struct {
 	ExpectedVersion uint64                 `protobuf:"varint,3,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"` // the FlagRule.version last read; 0 = unconditional; FAILED_PRECONDITION on a mismatch
 	Reason          string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                                           // optional; kept in the flag's history
 	Info            *FlagInfo              `protobuf:"bytes,5,opt,name=info,proto3" json:"info,omitempty"`                                               // absent = keep the stored one
-	DisabledByFile  bool                   `protobuf:"varint,6,opt,name=disabled_by_file,json=disabledByFile,proto3" json:"disabled_by_file,omitempty"`  // with rule.disabled: a service file may enable or prune the flag; Apply sets this
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// With rule.disabled: a service file may enable or prune the flag. Apply sets this. Repeating
+	// a disabled rule without this and without info clears it.
+	DisabledByFile bool `protobuf:"varint,6,opt,name=disabled_by_file,json=disabledByFile,proto3" json:"disabled_by_file,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetFlagRequest) Reset() {

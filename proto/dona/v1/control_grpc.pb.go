@@ -120,6 +120,7 @@ type ControlPlaneClient interface {
 	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
 	// Durability: decisions and exposures are durable; call statistics are best-effort.
+	// While a replica is missing and any release is in progress, they are not replicated.
 	//
 	// Audit: per service and summary interval, one `call.decision` per rule, region and
 	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
@@ -781,6 +782,7 @@ type ControlPlaneServer interface {
 	//   - RESOURCE_EXHAUSTED: too many reports are waiting; retry the same batch.
 	//
 	// Durability: decisions and exposures are durable; call statistics are best-effort.
+	// While a replica is missing and any release is in progress, they are not replicated.
 	//
 	// Audit: per service and summary interval, one `call.decision` per rule, region and
 	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
