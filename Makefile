@@ -146,7 +146,7 @@ faults: test-long ## alias for test-long
 .PHONY: soak
 soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL and COMMIT
 	@.ci/install redis-server redis-sentinel
-	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),5)
+	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),4)
 
 .PHONY: api-check
 api-check: ## check the exported Go API against every release
