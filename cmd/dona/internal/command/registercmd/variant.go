@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -20,6 +21,9 @@ import (
 // rejectedRetry is the wait after a host has rejected the watch. An upgrade or a renewed
 // certificate can fix that.
 const rejectedRetry = 10 * time.Second
+
+// expiredRetry is the wait after the connection's certificate has expired.
+const expiredRetry = time.Second
 
 // followVariant calls onStatus with each status of the endpoint's variant, until it returns true
 // or ctx is done. It outlasts every failure of the hosts.
@@ -39,7 +43,12 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 		default:
 			w.Log.Warn("cannot watch the variant; the application keeps running", "error", err)
 		}
-		if logged = status.Code(err); backoff.Sleep(ctx, rejectedRetry) != nil {
+		logged = status.Code(err)
+		wait := rejectedRetry
+		if reason.Of(err) == reason.StaleCertificate { // the next connection has the renewed one
+			wait = expiredRetry
+		}
+		if backoff.Sleep(ctx, wait) != nil {
 			return
 		}
 	}
