@@ -35,8 +35,8 @@ var errNotWithdrawn = errors.New("the endpoint is still in service; check whethe
 // Only ctx limits the wait for calls in flight, so give it a deadline. An unreachable
 // host, or a client that does not confirm the change, is skipped after 5 s. If a host is
 // too old to report drain progress, the wait is a fixed 2 s. Clients that have just lost
-// their connection, as in a host outage, get up to three quarters of the time until the
-// deadline to return.
+// their connection, and a host that goes away during calls in flight, get up to three
+// quarters of the time until the deadline to return.
 //
 // It returns an error if ctx is done or no host confirmed the withdrawal. The
 // registration keeps draining in either case.
@@ -85,10 +85,12 @@ func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 				giveUp = time.Now().Add(drainGrace)
 			}
 			last = st
-			if st.MissingClients > 0 && time.Until(missingUntil) > drainGrace {
-				announce()
-				giveUp = time.Now().Add(drainGrace)
-			}
+		}
+		// Calls that were in flight when the host went away probably still are.
+		outOfSight := st.GetMissingClients() > 0 || err != nil && last.GetBusyClients() > 0
+		if outOfSight && time.Until(missingUntil) > drainGrace {
+			announce()
+			giveUp = time.Now().Add(drainGrace)
 		}
 		if backoff.Sleep(ctx, drainPoll) != nil {
 			if last == nil {

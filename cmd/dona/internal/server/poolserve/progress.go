@@ -88,7 +88,7 @@ func checkHint(failure string, protocol controlplanev1.Proxy_Protocol) string {
 		return "; https:// means TLS to the proxy itself; if it is a plain proxy that supports HTTPS sites, list it as http://"
 	}
 	return map[string]string{
-		"timeout":       "; for slow proxies, raise --proxy-timeout",
+		"timeout":       "; for slow proxies, raise --proxy-timeout; if the vendor queues connections, lower --concurrency",
 		"proxy auth":    "; check the credentials in the list, or use --proxy-auth",
 		"proxy status":  "; if the proxy denies this tunnel, use --check-target or --check-url",
 		"tls":           "; if an HTTPS proxy has a private CA, use --proxy-ca",
