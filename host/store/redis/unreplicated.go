@@ -9,8 +9,8 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Update implements store.Store.
-func (s *Store) Update(ctx context.Context, d store.Durability, fn func(tx store.Tx) error) error {
+// Update implements store.Store. It has a value receiver, because a Store value has always had this method.
+func (s Store) Update(ctx context.Context, d store.Durability, fn func(tx store.Tx) error) error {
 	if d == store.Soft && replication.IsFallback(ctx) {
 		return s.backend.updateUnreplicated(ctx, fn)
 	}
