@@ -10,7 +10,7 @@ import (
 
 func TestSVIDIsReplacedAfterTheClockWentBack(t *testing.T) {
 	for via, want := range map[string]int{"renewal": 1, "token": 2} {
-		h := newFakeHost(t, 24*time.Hour, "/host/h1")
+		h := newFakeHost(t, 12*time.Hour, "/host/h1") // less than the life of its CA
 		h.mu.Lock()
 		h.uses, h.deaf = 2, via == "token"
 		h.mu.Unlock()
