@@ -159,6 +159,18 @@ func TestPlannedFailoverLosesNoKillSwitch(t *testing.T) {
 	}
 }
 
+// killOncePersisted kills a replica that has its data on disk. After a full synchronization,
+// that is only once it has rewritten its append-only file.
+func killOncePersisted(t *testing.T, replica *redistest.Server) {
+	t.Helper()
+	redistest.Await(t, "the replica has its append-only file", func() bool {
+		info := fmt.Sprint(replica.Do("INFO", "persistence"))
+		return strings.Contains(info, "aof_rewrite_in_progress:0") && strings.Contains(info, "aof_rewrite_scheduled:0")
+	})
+	replica.Do("PING") // its previous event loop iteration has flushed the file
+	replica.Kill()
+}
+
 func TestLostKillSwitchRaisesAnAlarm(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -172,13 +184,13 @@ func TestLostKillSwitchRaisesAnAlarm(t *testing.T) {
 			o.Replicas, o.CallTimeout = 1, 3*time.Second
 			s := open(t, o)
 			redistest.Await(t, "a durable write", func() bool { return put(s, store.Hard, "k", "v") == nil })
-			replica.Kill()
+			killOncePersisted(t, replica)
 			redistest.Await(t, "the replica is missing", func() bool { return strings.HasPrefix(state(s), replication.State) })
 			must(t, killSwitch(s, "switch"))
 			if tt.replicated {
 				replica.Restart()
 				redistest.Await(t, "a durable write", func() bool { return put(s, store.Hard, "k", "w") == nil })
-				replica.Kill()
+				killOncePersisted(t, replica)
 				redistest.Await(t, "the replica is missing", func() bool { return strings.HasPrefix(state(s), replication.State) })
 			}
 			// Neither of these matters if it is lost.
