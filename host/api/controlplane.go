@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -89,10 +90,31 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	if err != nil {
 		return err
 	}
-	leaveRoster := s.Watchers.Join(req.Service, client, req.LastVersion)
-	err = shutOut(ctx, s.Feeds.Serve(ctx, stream, sub))
-	leaveRoster(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
+	listed := &listedWatch{Sender: stream, join: func() func(bool) { return s.Watchers.Join(req.Service, client, req.LastVersion) }}
+	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
+	listed.end(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
 	return err
+}
+
+// listedWatch joins the roster of callers with its first frame. After a restart or failover that
+// frame can be delayed for the whole restart grace, and until then the caller is still missing.
+type listedWatch struct {
+	snapshot.Sender
+	join  func() (leave func(closedByClient bool))
+	once  sync.Once
+	leave func(closedByClient bool) // nil unless it has joined
+}
+
+func (w *listedWatch) SendMsg(m any) error {
+	w.once.Do(func() { w.leave = w.join() })
+	return w.Sender.SendMsg(m)
+}
+
+func (w *listedWatch) end(closedByClient bool) {
+	w.once.Do(func() {}) // a send can outlive the watch, and must not join then
+	if w.leave != nil {
+		w.leave(closedByClient)
+	}
 }
 
 func checkWatch(req *donav1.WatchConfigRequest) error {

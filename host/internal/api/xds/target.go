@@ -83,7 +83,13 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 		return err
 	}
 	defer sub.Close()
-	if st.Watchers != nil {
+	caller := Caller{t.service, st.Actor}
+	shared, first := st.server.join(caller)
+	defer st.server.leave(caller)
+	if _, err := sub.Next(ctx); err != nil {
+		return err
+	}
+	if st.Watchers != nil { // a client that was missing is back only once it gets a snapshot
 		leave := st.Watchers.Join(t.service, st.node, watcher.LastVersion)
 		defer func() {
 			unsubscribed := ctx.Err() != nil && st.ctx.Err() == nil
@@ -91,13 +97,7 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 			leave(unsubscribed || halfClosed || st.Closed())
 		}()
 	}
-	caller := Caller{t.service, st.Actor}
-	shared, first := st.server.join(caller)
-	defer st.server.leave(caller)
 	for {
-		if _, err := sub.Next(ctx); err != nil {
-			return err
-		}
 		c := shared.config(sub.Newest().Carry.(*service.Snapshot).Config)
 		if first && c.version != 0 {
 			first = false
@@ -107,6 +107,9 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 			t.config, t.version = c, c.version
 			return nil
 		})
+		if _, err := sub.Next(ctx); err != nil {
+			return err
+		}
 	}
 }
 
