@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
@@ -24,8 +25,7 @@ func TestAPITokenLifecycle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	var ahead atomic.Int64
-	st := embedded.OpenMemory(embedded.Options{Clock: func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }})
+	st := embedded.OpenMemory(embedded.Options{})
 	t.Cleanup(func() { _ = st.Close() })
 	a, b := newSite(t, onStore(st)), newSite(t, onStore(st))
 	token, expiring := a.newToken("deployer", "web"), a.newToken("viewer")
@@ -55,7 +55,16 @@ func TestAPITokenLifecycle(t *testing.T) {
 	_, err = a.login(token.Token).json(getCaller, "{}")
 	refused(t, "on the revoking host", err, codes.Unauthenticated, "revoked")
 	expectRevoked("revoked")
-	ahead.Store(int64(31 * 24 * time.Hour))
+	fatal(t, st.Update(ctx(t), store.Hard, func(tx store.Tx) error { // the token becomes 31 days old
+		const age = 31 * 24 * 60 * 60
+		var state statev1.ApiTokenState
+		if _, err := store.Load(tx, "apitoken/"+expiring.Info.Id, &state); err != nil {
+			return err
+		}
+		state.Token.CreatedUnix -= age
+		state.Token.ExpiresUnix -= age
+		return store.Save(tx, "apitoken/"+expiring.Info.Id, &state)
+	}))
 	expectExpired("expired")
 	if list, err = b.access.ListApiTokens(ctx(t), &donav1.ListApiTokensRequest{}); err != nil || len(list.Tokens) != 0 {
 		t.Errorf("list after expiry: %v, %v", list, err)
