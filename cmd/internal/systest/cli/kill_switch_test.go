@@ -16,7 +16,7 @@ func TestKillSwitchOutlastsRoutineApplies(t *testing.T) {
 		"--percent 100":             "enables the flag", // which changes nothing
 		"--owner sales":             "enables the flag",
 	} {
-		s.sh("dona apply -f on.yaml --enable web/f; dona apply -f off.yaml; dona flag set web f " + options)
+		s.sh("dona apply -f on.yaml --enable web/f; dona apply -f off.yaml; dona flag set web f %s", options)
 		s.mustPrint(0, want, ": after "+options+"; dona apply -f on.yaml")
 	}
 
