@@ -116,7 +116,7 @@ func TestRenewAfterTheClockWentBack(t *testing.T) {
 		setClock(0)
 		s, err := i.RenewExpired(t.Context(), []*x509.Certificate{cert}, identity.Request{CSR: plain(t)})
 		if !c.renewed {
-			wantRefusal(t, err, refusal.Denied)
+			_ = wantRefusal(t, err, refusal.Denied)
 		} else if err != nil || s.Expires.After(time.Now().Add(o.TTL)) {
 			t.Errorf("%s: %v, %v", c.path, s, err)
 		}
