@@ -27,7 +27,8 @@ type Outcome struct {
 func (o Outcome) failed() bool { return o.Result == controlplanev1.HealthObservation_RESULT_FAILURE }
 func (o Outcome) passed() bool { return o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS }
 
-func (o Outcome) timedOut() bool {
+// TimedOut reports whether a check failed for lack of a response.
+func (o Outcome) TimedOut() bool {
 	return o.failed() && o.Class == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT
 }
 
@@ -53,7 +54,7 @@ func (o Outcome) Rejected() bool {
 // Accepted reports whether a check occupied one of the vendor's connections.
 func (o Outcome) Accepted() bool {
 	wrongResponse := o.failed() && o.Class == controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS && !o.Rejected()
-	return o.passed() || o.timedOut() || wrongResponse
+	return o.passed() || o.TimedOut() || wrongResponse
 }
 
 // RepeatLimit returns the concurrency at which to repeat a check that was rejected with
@@ -88,7 +89,7 @@ func (w Window) After(o Outcome) Window {
 	switch {
 	case o.passed() && o.Latency < slowPass:
 		w.credit = min(w.credit+1, maxCredit)
-	case o.Rejected() || o.timedOut():
+	case o.Rejected() || o.TimedOut():
 		w.credit = max(w.credit-failureCost, 0)
 	}
 	return w

@@ -26,11 +26,13 @@ type vendor struct {
 	peak       int
 	accepted   int
 	rejected   []checked
+	queueing   bool // some of those timed out, perhaps in the vendor's queue
 }
 
 type queue struct {
 	waiting  []proxylist.Entry
 	released int // ready or in flight
+	total    int
 }
 
 func newSchedule(entries []proxylist.Entry, adaptive bool) *schedule {
@@ -59,6 +61,7 @@ func (s *schedule) add(v *vendor, e proxylist.Entry) {
 	v.unfinished++
 	q := v.queueOf(e)
 	q.waiting = append(q.waiting, e)
+	q.total++
 	s.release(v, q)
 }
 
@@ -98,12 +101,17 @@ func (s *schedule) finish(c checked) (final []checked) {
 	if outcome.Accepted() {
 		v.accepted++
 	}
-	if outcome.Rejected() {
+	q := v.queueOf(c.Entry)
+	// An explicit concurrency skips the window, which protects a vendor that queues connections.
+	unprotected := !s.adaptive && v.limit == 0
+	crowded := min(q.total, v.peak) > proxycheck.MinWindow
+	queued := unprotected && crowded && outcome.TimedOut()
+	v.queueing = v.queueing || queued
+	if outcome.Rejected() || queued {
 		v.rejected = append(v.rejected, c)
 	} else {
 		final = append(final, c)
 	}
-	q := v.queueOf(c.Entry)
 	q.released--
 	s.release(v, q)
 	if v.unfinished == 0 {
@@ -121,6 +129,9 @@ func (s *schedule) endRound(v *vendor) (final []checked) {
 	}
 	if v.limit > 0 { // the vendor has a limit, and this round has measured it
 		limit = min(limit, max(v.accepted, proxycheck.MinWindow))
+	}
+	if v.queueing {
+		limit = min(limit, proxycheck.MinWindow)
 	}
 	*v = vendor{limit: limit, queues: map[string]*queue{}}
 	for _, c := range rejected {
