@@ -1865,8 +1865,11 @@ type VariantWeight struct {
 	Routes           []*Route `protobuf:"bytes,7,rep,name=routes,proto3" json:"routes,omitempty"`                                                // a canary: name these routes in the reports of all variants
 	SampleKey        string   `protobuf:"bytes,8,opt,name=sample_key,json=sampleKey,proto3" json:"sample_key,omitempty"`                         // a canary: if set, report a CallSample with some calls to all variants
 	TrialBasisPoints uint32   `protobuf:"varint,9,opt,name=trial_basis_points,json=trialBasisPoints,proto3" json:"trial_basis_points,omitempty"` // a standby: send it this share of GET and HEAD requests, and sample those
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// First entry only; the same throughout a rollout and the standby time that follows. If it is
+	// set, also sample the calls that are not being compared, with CallSample.basis_points 0.
+	VisitorKey    string `protobuf:"bytes,10,opt,name=visitor_key,json=visitorKey,proto3" json:"visitor_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VariantWeight) Reset() {
@@ -1960,6 +1963,13 @@ func (x *VariantWeight) GetTrialBasisPoints() uint32 {
 		return x.TrialBasisPoints
 	}
 	return 0
+}
+
+func (x *VariantWeight) GetVisitorKey() string {
+	if x != nil {
+		return x.VisitorKey
+	}
+	return ""
 }
 
 // Requests that a rollout checks separately.
@@ -4436,6 +4446,7 @@ type RolloutStatus struct {
 	SecondsLeft        uint32                 `protobuf:"varint,25,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`                        // compare gate: estimated time until the promotion; 0 = unknown
 	Difference         string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                                              // compare gate: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
 	TrafficBasisPoints uint32                 `protobuf:"varint,27,opt,name=traffic_basis_points,json=trafficBasisPoints,proto3" json:"traffic_basis_points,omitempty"` // rolling update: the canary's share, estimated from the numbers of pods and joined proxies
+	Warnings           []string               `protobuf:"bytes,28,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // settings that weaken this rollout or harm its users
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -4657,6 +4668,13 @@ func (x *RolloutStatus) GetTrafficBasisPoints() uint32 {
 		return x.TrafficBasisPoints
 	}
 	return 0
+}
+
+func (x *RolloutStatus) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type AnalysisResult struct {
@@ -7942,17 +7960,22 @@ func (x *SymptomCount) GetCode() string {
 
 // The details of a call that a caller selected for the compare gate.
 type CallSample struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	BasisPoints   uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`    // the canary's chance of being assigned this call, in 0.01%
-	Client        uint32                 `protobuf:"fixed32,2,opt,name=client,proto3" json:"client,omitempty"`                                // a hash of VariantWeight.sample_key and the unit; 0 = no unit
-	Route         string                 `protobuf:"bytes,3,opt,name=route,proto3" json:"route,omitempty"`                                    // the method and the path without its IDs, or a gRPC method; at most 128 bytes
-	Pinned        bool                   `protobuf:"varint,4,opt,name=pinned,proto3" json:"pinned,omitempty"`                                 // assigned to the other variant, but served by the variant of its page
-	Empty         bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`                                   // status 200 without a body
-	RedirectLoop  bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"` // a redirect to the request's own path
-	ForeignAsset  bool                   `protobuf:"varint,7,opt,name=foreign_asset,json=foreignAsset,proto3" json:"foreign_asset,omitempty"` // a 404 for a hashed file that may belong to the other variant
-	Trial         bool                   `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`                                   // part of a standby trial; basis_points is the standby's chance
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	BasisPoints       uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`                      // the canary's chance of being assigned this call, in 0.01%; 0 = traffic is not being compared
+	Client            uint32                 `protobuf:"fixed32,2,opt,name=client,proto3" json:"client,omitempty"`                                                  // a hash of VariantWeight.sample_key and the unit; 0 = no unit
+	Route             string                 `protobuf:"bytes,3,opt,name=route,proto3" json:"route,omitempty"`                                                      // the method and the path without its IDs, or a gRPC method; at most 128 bytes
+	Pinned            bool                   `protobuf:"varint,4,opt,name=pinned,proto3" json:"pinned,omitempty"`                                                   // assigned to the other variant, but served by the variant of its page
+	Empty             bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`                                                     // status 200 without a body
+	RedirectLoop      bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"`                   // a redirect to the request's own path
+	ForeignAsset      bool                   `protobuf:"varint,7,opt,name=foreign_asset,json=foreignAsset,proto3" json:"foreign_asset,omitempty"`                   // a missing static file that may belong to the other variant
+	Trial             bool                   `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`                                                     // part of a standby trial; basis_points is the standby's chance
+	Missing           bool                   `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`                                                 // status 200 with an HTML page in place of a script or a style sheet
+	GraphqlErrors     bool                   `protobuf:"varint,10,opt,name=graphql_errors,json=graphqlErrors,proto3" json:"graphql_errors,omitempty"`               // status 200 with a GraphQL response that reports errors
+	Visitor           uint32                 `protobuf:"fixed32,11,opt,name=visitor,proto3" json:"visitor,omitempty"`                                               // like client, but a hash of VariantWeight.visitor_key, so it is the same in every draw
+	Source            uint32                 `protobuf:"fixed32,12,opt,name=source,proto3" json:"source,omitempty"`                                                 // a hash of visitor_key and the client's address, unless the request brought a unit; 0 = unknown
+	PageWithoutSticky bool                   `protobuf:"varint,13,opt,name=page_without_sticky,json=pageWithoutSticky,proto3" json:"page_without_sticky,omitempty"` // a browser loaded a page through a proxy without sticky sessions
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *CallSample) Reset() {
@@ -8037,6 +8060,41 @@ func (x *CallSample) GetForeignAsset() bool {
 func (x *CallSample) GetTrial() bool {
 	if x != nil {
 		return x.Trial
+	}
+	return false
+}
+
+func (x *CallSample) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *CallSample) GetGraphqlErrors() bool {
+	if x != nil {
+		return x.GraphqlErrors
+	}
+	return false
+}
+
+func (x *CallSample) GetVisitor() uint32 {
+	if x != nil {
+		return x.Visitor
+	}
+	return 0
+}
+
+func (x *CallSample) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *CallSample) GetPageWithoutSticky() bool {
+	if x != nil {
+		return x.PageWithoutSticky
 	}
 	return false
 }
@@ -8151,7 +8209,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x03 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x04 \x01(\tR\x06region\x12\x1b\n" +
 	"\tlb_weight\x18\x05 \x01(\rR\blbWeight\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xae\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xcf\x02\n" +
 	"\rVariantWeight\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12!\n" +
@@ -8162,7 +8220,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06routes\x18\a \x03(\v2\x0e.dona.v1.RouteR\x06routes\x12\x1d\n" +
 	"\n" +
 	"sample_key\x18\b \x01(\tR\tsampleKey\x12,\n" +
-	"\x12trial_basis_points\x18\t \x01(\rR\x10trialBasisPoints\"T\n" +
+	"\x12trial_basis_points\x18\t \x01(\rR\x10trialBasisPoints\x12\x1f\n" +
+	"\vvisitor_key\x18\n" +
+	" \x01(\tR\n" +
+	"visitorKey\"T\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vpath_prefix\x18\x02 \x01(\tR\n" +
@@ -8469,7 +8530,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xad\t\n" +
+	"\"\xc9\t\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -8501,7 +8562,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"difference\x18\x1a \x01(\tR\n" +
 	"difference\x120\n" +
-	"\x14traffic_basis_points\x18\x1b \x01(\rR\x12trafficBasisPoints\"\xc1\x01\n" +
+	"\x14traffic_basis_points\x18\x1b \x01(\rR\x12trafficBasisPoints\x12\x1a\n" +
+	"\bwarnings\x18\x1c \x03(\tR\bwarnings\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -8834,7 +8896,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aclients\x18\x03 \x03(\x04R\aclients\x12'\n" +
 	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
-	"\x04code\x18\x06 \x01(\tR\x04code\"\xeb\x01\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\"\x8e\x03\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -8844,7 +8906,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12#\n" +
 	"\rredirect_loop\x18\x06 \x01(\bR\fredirectLoop\x12#\n" +
 	"\rforeign_asset\x18\a \x01(\bR\fforeignAsset\x12\x14\n" +
-	"\x05trial\x18\b \x01(\bR\x05trial*\x90\x01\n" +
+	"\x05trial\x18\b \x01(\bR\x05trial\x12\x18\n" +
+	"\amissing\x18\t \x01(\bR\amissing\x12%\n" +
+	"\x0egraphql_errors\x18\n" +
+	" \x01(\bR\rgraphqlErrors\x12\x18\n" +
+	"\avisitor\x18\v \x01(\aR\avisitor\x12\x16\n" +
+	"\x06source\x18\f \x01(\aR\x06source\x12.\n" +
+	"\x13page_without_sticky\x18\r \x01(\bR\x11pageWithoutSticky*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +

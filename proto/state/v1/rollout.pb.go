@@ -77,6 +77,9 @@ type Rollout struct {
 	FullShareFailures   uint32                  `protobuf:"varint,55,opt,name=full_share_failures,json=fullShareFailures,proto3" json:"full_share_failures,omitempty"` // compare gate: times that the canary looked worse while it had no control group
 	Accepted            []string                `protobuf:"bytes,56,rep,name=accepted,proto3" json:"accepted,omitempty"`                                               // PROMOTED: the differences that had been accepted
 	PreflightWarnings   []string                `protobuf:"bytes,57,rep,name=preflight_warnings,json=preflightWarnings,proto3" json:"preflight_warnings,omitempty"`    // by query; empty = its backend responded
+	Difference          string                  `protobuf:"bytes,58,opt,name=difference,proto3" json:"difference,omitempty"`                                           // compare gate: what looked worse at the last tick
+	Usual               *Histogram              `protobuf:"bytes,59,opt,name=usual,proto3" json:"usual,omitempty"`                                                     // stable's calls before the rollout
+	Pause               *CanaryPause            `protobuf:"bytes,60,opt,name=pause,proto3" json:"pause,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -468,6 +471,113 @@ func (x *Rollout) GetPreflightWarnings() []string {
 	return nil
 }
 
+func (x *Rollout) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
+}
+
+func (x *Rollout) GetUsual() *Histogram {
+	if x != nil {
+		return x.Usual
+	}
+	return nil
+}
+
+func (x *Rollout) GetPause() *CanaryPause {
+	if x != nil {
+		return x.Pause
+	}
+	return nil
+}
+
+// While both variants do worse than stable did before the rollout, the canary is paused to find
+// out whether it is the cause.
+type CanaryPause struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Symptom       string                 `protobuf:"bytes,1,opt,name=symptom,proto3" json:"symptom,omitempty"`                             // of the latest pause
+	Active        bool                   `protobuf:"varint,2,opt,name=active,proto3" json:"active,omitempty"`                              // the canary has no traffic
+	ChangedUnix   int64                  `protobuf:"varint,3,opt,name=changed_unix,json=changedUnix,proto3" json:"changed_unix,omitempty"` // wall clock: when the latest pause began or ended
+	Confirmations uint32                 `protobuf:"varint,4,opt,name=confirmations,proto3" json:"confirmations,omitempty"`                // consecutive pauses in which the symptom stopped
+	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`                                // of all pauses
+	Unrelated     []string               `protobuf:"bytes,6,rep,name=unrelated,proto3" json:"unrelated,omitempty"`                         // symptoms that continued during a pause
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CanaryPause) Reset() {
+	*x = CanaryPause{}
+	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CanaryPause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CanaryPause) ProtoMessage() {}
+
+func (x *CanaryPause) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CanaryPause.ProtoReflect.Descriptor instead.
+func (*CanaryPause) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CanaryPause) GetSymptom() string {
+	if x != nil {
+		return x.Symptom
+	}
+	return ""
+}
+
+func (x *CanaryPause) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
+func (x *CanaryPause) GetChangedUnix() int64 {
+	if x != nil {
+		return x.ChangedUnix
+	}
+	return 0
+}
+
+func (x *CanaryPause) GetConfirmations() uint32 {
+	if x != nil {
+		return x.Confirmations
+	}
+	return 0
+}
+
+func (x *CanaryPause) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *CanaryPause) GetUnrelated() []string {
+	if x != nil {
+		return x.Unrelated
+	}
+	return nil
+}
+
 type QueryFailures struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
@@ -478,7 +588,7 @@ type QueryFailures struct {
 
 func (x *QueryFailures) Reset() {
 	*x = QueryFailures{}
-	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	mi := &file_state_v1_rollout_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +600,7 @@ func (x *QueryFailures) String() string {
 func (*QueryFailures) ProtoMessage() {}
 
 func (x *QueryFailures) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	mi := &file_state_v1_rollout_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +613,7 @@ func (x *QueryFailures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryFailures.ProtoReflect.Descriptor instead.
 func (*QueryFailures) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *QueryFailures) GetCount() uint32 {
@@ -530,7 +640,7 @@ type OpenReports struct {
 
 func (x *OpenReports) Reset() {
 	*x = OpenReports{}
-	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	mi := &file_state_v1_rollout_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +652,7 @@ func (x *OpenReports) String() string {
 func (*OpenReports) ProtoMessage() {}
 
 func (x *OpenReports) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	mi := &file_state_v1_rollout_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +665,7 @@ func (x *OpenReports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReports.ProtoReflect.Descriptor instead.
 func (*OpenReports) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *OpenReports) GetReports() []*OpenReport {
@@ -576,7 +686,7 @@ type OpenReport struct {
 
 func (x *OpenReport) Reset() {
 	*x = OpenReport{}
-	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	mi := &file_state_v1_rollout_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -588,7 +698,7 @@ func (x *OpenReport) String() string {
 func (*OpenReport) ProtoMessage() {}
 
 func (x *OpenReport) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	mi := &file_state_v1_rollout_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -601,7 +711,7 @@ func (x *OpenReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReport.ProtoReflect.Descriptor instead.
 func (*OpenReport) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OpenReport) GetReporter() string {
@@ -628,25 +738,26 @@ func (x *OpenReport) GetCalls() []*v1.OpenCalls {
 // svc/<service>/counts: what the reports of one step add up to. A record of
 // another rollout or step reads as empty.
 type StepCounts struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	RolloutId       string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
-	StepIndex       uint32                 `protobuf:"varint,2,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	WeightsVersion  uint64                 `protobuf:"varint,3,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`
-	Canary          *Histogram             `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`
-	Stable          *Histogram             `protobuf:"bytes,5,opt,name=stable,proto3" json:"stable,omitempty"`
-	LateCanary      *Histogram             `protobuf:"bytes,6,opt,name=late_canary,json=lateCanary,proto3" json:"late_canary,omitempty"` // started in an earlier step, reported in this one
-	LateStable      *Histogram             `protobuf:"bytes,7,opt,name=late_stable,json=lateStable,proto3" json:"late_stable,omitempty"`
-	EarlierStable   *Histogram             `protobuf:"bytes,8,opt,name=earlier_stable,json=earlierStable,proto3" json:"earlier_stable,omitempty"`             // sum of the earlier steps
-	Callers         []*CallerCounts        `protobuf:"bytes,9,rep,name=callers,proto3" json:"callers,omitempty"`                                              // of canary and late_canary; only the 16 worst
-	WarmupEndUnixMs int64                  `protobuf:"varint,10,opt,name=warmup_end_unix_ms,json=warmupEndUnixMs,proto3" json:"warmup_end_unix_ms,omitempty"` // wall clock; 0 = no warm-up has started. Carried over from earlier steps.
-	Routes          []*RouteCounts         `protobuf:"bytes,11,rep,name=routes,proto3" json:"routes,omitempty"`                                               // carried over from earlier steps
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId          string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
+	StepIndex          uint32                 `protobuf:"varint,2,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	WeightsVersion     uint64                 `protobuf:"varint,3,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`
+	Canary             *Histogram             `protobuf:"bytes,4,opt,name=canary,proto3" json:"canary,omitempty"`
+	Stable             *Histogram             `protobuf:"bytes,5,opt,name=stable,proto3" json:"stable,omitempty"`
+	LateCanary         *Histogram             `protobuf:"bytes,6,opt,name=late_canary,json=lateCanary,proto3" json:"late_canary,omitempty"` // started in an earlier step, reported in this one
+	LateStable         *Histogram             `protobuf:"bytes,7,opt,name=late_stable,json=lateStable,proto3" json:"late_stable,omitempty"`
+	EarlierStable      *Histogram             `protobuf:"bytes,8,opt,name=earlier_stable,json=earlierStable,proto3" json:"earlier_stable,omitempty"`                    // sum of the earlier steps
+	Callers            []*CallerCounts        `protobuf:"bytes,9,rep,name=callers,proto3" json:"callers,omitempty"`                                                     // of canary and late_canary; only the 16 worst
+	WarmupEndUnixMs    int64                  `protobuf:"varint,10,opt,name=warmup_end_unix_ms,json=warmupEndUnixMs,proto3" json:"warmup_end_unix_ms,omitempty"`        // wall clock; 0 = no warm-up has started. Carried over from earlier steps.
+	Routes             []*RouteCounts         `protobuf:"bytes,11,rep,name=routes,proto3" json:"routes,omitempty"`                                                      // carried over from earlier steps
+	PagesWithoutSticky bool                   `protobuf:"varint,12,opt,name=pages_without_sticky,json=pagesWithoutSticky,proto3" json:"pages_without_sticky,omitempty"` // see CallSample.page_without_sticky; carried over from earlier steps
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *StepCounts) Reset() {
 	*x = StepCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[4]
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -658,7 +769,7 @@ func (x *StepCounts) String() string {
 func (*StepCounts) ProtoMessage() {}
 
 func (x *StepCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[4]
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -671,7 +782,7 @@ func (x *StepCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
 func (*StepCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StepCounts) GetRolloutId() string {
@@ -751,6 +862,13 @@ func (x *StepCounts) GetRoutes() []*RouteCounts {
 	return nil
 }
 
+func (x *StepCounts) GetPagesWithoutSticky() bool {
+	if x != nil {
+		return x.PagesWithoutSticky
+	}
+	return false
+}
+
 // The calls of one declared route or gRPC method.
 type RouteCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -765,7 +883,7 @@ type RouteCounts struct {
 
 func (x *RouteCounts) Reset() {
 	*x = RouteCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +895,7 @@ func (x *RouteCounts) String() string {
 func (*RouteCounts) ProtoMessage() {}
 
 func (x *RouteCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +908,7 @@ func (x *RouteCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteCounts.ProtoReflect.Descriptor instead.
 func (*RouteCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RouteCounts) GetName() string {
@@ -840,7 +958,7 @@ type VariantCounts struct {
 
 func (x *VariantCounts) Reset() {
 	*x = VariantCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +970,7 @@ func (x *VariantCounts) String() string {
 func (*VariantCounts) ProtoMessage() {}
 
 func (x *VariantCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +983,7 @@ func (x *VariantCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantCounts.ProtoReflect.Descriptor instead.
 func (*VariantCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VariantCounts) GetCanaryRequests() uint64 {
@@ -911,7 +1029,7 @@ type CallerCounts struct {
 
 func (x *CallerCounts) Reset() {
 	*x = CallerCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1041,7 @@ func (x *CallerCounts) String() string {
 func (*CallerCounts) ProtoMessage() {}
 
 func (x *CallerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1054,7 @@ func (x *CallerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerCounts.ProtoReflect.Descriptor instead.
 func (*CallerCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CallerCounts) GetCaller() string {
@@ -985,13 +1103,16 @@ func (x *CallerCounts) GetTimeouts() uint64 {
 type Window struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Buckets       []*Bucket              `protobuf:"bytes,1,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	Earlier       *Histogram             `protobuf:"bytes,2,opt,name=earlier,proto3" json:"earlier,omitempty"`                                           // the buckets that have expired; it is halved as it grows, so older calls weigh less
+	Observations  []*Observation         `protobuf:"bytes,3,rep,name=observations,proto3" json:"observations,omitempty"`                                 // the latest sampled calls, oldest first
+	WorkingRoutes []uint32               `protobuf:"fixed32,4,rep,packed,name=working_routes,json=workingRoutes,proto3" json:"working_routes,omitempty"` // hashes of routes that have had a normal response, oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1003,7 +1124,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1137,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Window) GetBuckets() []*Bucket {
@@ -1024,6 +1145,112 @@ func (x *Window) GetBuckets() []*Bucket {
 		return x.Buckets
 	}
 	return nil
+}
+
+func (x *Window) GetEarlier() *Histogram {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+func (x *Window) GetObservations() []*Observation {
+	if x != nil {
+		return x.Observations
+	}
+	return nil
+}
+
+func (x *Window) GetWorkingRoutes() []uint32 {
+	if x != nil {
+		return x.WorkingRoutes
+	}
+	return nil
+}
+
+// One sampled call, during a rollout or the standby time that follows.
+type Observation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Second        int64                  `protobuf:"varint,1,opt,name=second,proto3" json:"second,omitempty"`   // unix seconds of the host's wall clock
+	Client        uint32                 `protobuf:"fixed32,2,opt,name=client,proto3" json:"client,omitempty"`  // CallSample.source, or else visitor; 0 = unknown
+	Route         uint32                 `protobuf:"fixed32,3,opt,name=route,proto3" json:"route,omitempty"`    // a hash; 0 = unknown
+	Symptom       uint32                 `protobuf:"varint,4,opt,name=symptom,proto3" json:"symptom,omitempty"` // its position in Histogram.symptoms plus 1; 0 = none
+	LatencyMs     uint32                 `protobuf:"varint,5,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
+	Compared      bool                   `protobuf:"varint,6,opt,name=compared,proto3" json:"compared,omitempty"` // the canary had a share of the traffic
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Observation) Reset() {
+	*x = Observation{}
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Observation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Observation) ProtoMessage() {}
+
+func (x *Observation) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Observation.ProtoReflect.Descriptor instead.
+func (*Observation) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Observation) GetSecond() int64 {
+	if x != nil {
+		return x.Second
+	}
+	return 0
+}
+
+func (x *Observation) GetClient() uint32 {
+	if x != nil {
+		return x.Client
+	}
+	return 0
+}
+
+func (x *Observation) GetRoute() uint32 {
+	if x != nil {
+		return x.Route
+	}
+	return 0
+}
+
+func (x *Observation) GetSymptom() uint32 {
+	if x != nil {
+		return x.Symptom
+	}
+	return 0
+}
+
+func (x *Observation) GetLatencyMs() uint32 {
+	if x != nil {
+		return x.LatencyMs
+	}
+	return 0
+}
+
+func (x *Observation) GetCompared() bool {
+	if x != nil {
+		return x.Compared
+	}
+	return false
 }
 
 type Bucket struct {
@@ -1036,7 +1263,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1048,7 +1275,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1061,7 +1288,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Bucket) GetSecond() int64 {
@@ -1082,15 +1309,17 @@ type Histogram struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Requests      uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
 	Errors        uint64                 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"`
-	Counts        []uint64               `protobuf:"varint,3,rep,packed,name=counts,proto3" json:"counts,omitempty"`       // by latency bucket, see host/rollout; trailing zeros left out
+	Counts        []uint64               `protobuf:"varint,3,rep,packed,name=counts,proto3" json:"counts,omitempty"`       // by latency bucket; trailing zeros left out
 	Abandoned     []uint64               `protobuf:"varint,4,rep,packed,name=abandoned,proto3" json:"abandoned,omitempty"` // by time waited, in the same buckets; not included in requests
+	Symptoms      []uint64               `protobuf:"varint,5,rep,packed,name=symptoms,proto3" json:"symptoms,omitempty"`   // windows only: by symptom of the compare gate, in its order, except slow
+	Sampled       uint64                 `protobuf:"varint,6,opt,name=sampled,proto3" json:"sampled,omitempty"`            // windows only: the calls with a CallSample, without which some symptoms are invisible
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	mi := &file_state_v1_rollout_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1331,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	mi := &file_state_v1_rollout_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1344,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Histogram) GetRequests() uint64 {
@@ -1146,6 +1375,20 @@ func (x *Histogram) GetAbandoned() []uint64 {
 	return nil
 }
 
+func (x *Histogram) GetSymptoms() []uint64 {
+	if x != nil {
+		return x.Symptoms
+	}
+	return nil
+}
+
+func (x *Histogram) GetSampled() uint64 {
+	if x != nil {
+		return x.Sampled
+	}
+	return 0
+}
+
 // svc/<service>/query/<index>: the schedule and newest result of one query, shared by
 // all hosts. A record of another rollout reads as empty.
 type QueryRun struct {
@@ -1164,7 +1407,7 @@ type QueryRun struct {
 
 func (x *QueryRun) Reset() {
 	*x = QueryRun{}
-	mi := &file_state_v1_rollout_proto_msgTypes[11]
+	mi := &file_state_v1_rollout_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1419,7 @@ func (x *QueryRun) String() string {
 func (*QueryRun) ProtoMessage() {}
 
 func (x *QueryRun) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[11]
+	mi := &file_state_v1_rollout_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1432,7 @@ func (x *QueryRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRun.ProtoReflect.Descriptor instead.
 func (*QueryRun) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QueryRun) GetRolloutId() string {
@@ -1263,14 +1506,15 @@ type QueryResult struct {
 	Plugin        string                 `protobuf:"bytes,11,opt,name=plugin,proto3" json:"plugin,omitempty"`
 	Version       string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`
 	Digest        string                 `protobuf:"bytes,13,opt,name=digest,proto3" json:"digest,omitempty"`
-	Values        *v11.ValueRange        `protobuf:"bytes,14,opt,name=values,proto3" json:"values,omitempty"` // of all measurements in this step
+	Values        *v11.ValueRange        `protobuf:"bytes,14,opt,name=values,proto3" json:"values,omitempty"`         // of all measurements in this step
+	Assessment    []byte                 `protobuf:"bytes,15,opt,name=assessment,proto3" json:"assessment,omitempty"` // compare gate: the host's own summary of the evidence, as JSON
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueryResult) Reset() {
 	*x = QueryResult{}
-	mi := &file_state_v1_rollout_proto_msgTypes[12]
+	mi := &file_state_v1_rollout_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1526,7 @@ func (x *QueryResult) String() string {
 func (*QueryResult) ProtoMessage() {}
 
 func (x *QueryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[12]
+	mi := &file_state_v1_rollout_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1539,7 @@ func (x *QueryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResult.ProtoReflect.Descriptor instead.
 func (*QueryResult) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *QueryResult) GetHostId() string {
@@ -1396,6 +1640,13 @@ func (x *QueryResult) GetValues() *v11.ValueRange {
 	return nil
 }
 
+func (x *QueryResult) GetAssessment() []byte {
+	if x != nil {
+		return x.Assessment
+	}
+	return nil
+}
+
 // trial/<service>: the comparison of a failing promoted variant with its standby.
 type StandbyTrial struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -1411,7 +1662,7 @@ type StandbyTrial struct {
 
 func (x *StandbyTrial) Reset() {
 	*x = StandbyTrial{}
-	mi := &file_state_v1_rollout_proto_msgTypes[13]
+	mi := &file_state_v1_rollout_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1674,7 @@ func (x *StandbyTrial) String() string {
 func (*StandbyTrial) ProtoMessage() {}
 
 func (x *StandbyTrial) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[13]
+	mi := &file_state_v1_rollout_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1687,7 @@ func (x *StandbyTrial) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTrial.ProtoReflect.Descriptor instead.
 func (*StandbyTrial) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StandbyTrial) GetRolloutId() string {
@@ -1492,7 +1743,7 @@ type StandbyTrial_Calls struct {
 
 func (x *StandbyTrial_Calls) Reset() {
 	*x = StandbyTrial_Calls{}
-	mi := &file_state_v1_rollout_proto_msgTypes[14]
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1755,7 @@ func (x *StandbyTrial_Calls) String() string {
 func (*StandbyTrial_Calls) ProtoMessage() {}
 
 func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[14]
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1768,7 @@ func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTrial_Calls.ProtoReflect.Descriptor instead.
 func (*StandbyTrial_Calls) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13, 0}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{15, 0}
 }
 
 func (x *StandbyTrial_Calls) GetTotal() uint64 {
@@ -1545,7 +1796,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\x85\x10\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xfd\x10\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1609,7 +1860,19 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x04draw\x186 \x01(\v2\x14.state.v1.CohortDrawR\x04draw\x12.\n" +
 	"\x13full_share_failures\x187 \x01(\rR\x11fullShareFailures\x12\x1a\n" +
 	"\baccepted\x188 \x03(\tR\baccepted\x12-\n" +
-	"\x12preflight_warnings\x189 \x03(\tR\x11preflightWarnings\">\n" +
+	"\x12preflight_warnings\x189 \x03(\tR\x11preflightWarnings\x12\x1e\n" +
+	"\n" +
+	"difference\x18: \x01(\tR\n" +
+	"difference\x12)\n" +
+	"\x05usual\x18; \x01(\v2\x13.state.v1.HistogramR\x05usual\x12+\n" +
+	"\x05pause\x18< \x01(\v2\x15.state.v1.CanaryPauseR\x05pause\"\xbc\x01\n" +
+	"\vCanaryPause\x12\x18\n" +
+	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
+	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +
+	"\fchanged_unix\x18\x03 \x01(\x03R\vchangedUnix\x12$\n" +
+	"\rconfirmations\x18\x04 \x01(\rR\rconfirmations\x12\x14\n" +
+	"\x05count\x18\x05 \x01(\rR\x05count\x12\x1c\n" +
+	"\tunrelated\x18\x06 \x03(\tR\tunrelated\">\n" +
 	"\rQueryFailures\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
 	"\alast_ms\x18\x02 \x01(\x03R\x06lastMs\"=\n" +
@@ -1620,7 +1883,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\breporter\x18\x01 \x01(\tR\breporter\x12\x1f\n" +
 	"\vreceived_ms\x18\x02 \x01(\x03R\n" +
 	"receivedMs\x12(\n" +
-	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\x83\x04\n" +
+	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xb5\x04\n" +
 	"\n" +
 	"StepCounts\x12\x1d\n" +
 	"\n" +
@@ -1638,7 +1901,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\acallers\x18\t \x03(\v2\x16.state.v1.CallerCountsR\acallers\x12+\n" +
 	"\x12warmup_end_unix_ms\x18\n" +
 	" \x01(\x03R\x0fwarmupEndUnixMs\x12-\n" +
-	"\x06routes\x18\v \x03(\v2\x15.state.v1.RouteCountsR\x06routes\"\xb8\x01\n" +
+	"\x06routes\x18\v \x03(\v2\x15.state.v1.RouteCountsR\x06routes\x120\n" +
+	"\x14pages_without_sticky\x18\f \x01(\bR\x12pagesWithoutSticky\"\xb8\x01\n" +
 	"\vRouteCounts\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x04step\x18\x02 \x01(\v2\x17.state.v1.VariantCountsR\x04step\x12-\n" +
@@ -1659,17 +1923,30 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"unanswered\x12\x1d\n" +
 	"\n" +
 	"slowest_us\x18\x05 \x01(\x04R\tslowestUs\x12\x1a\n" +
-	"\btimeouts\x18\x06 \x01(\x04R\btimeouts\"4\n" +
+	"\btimeouts\x18\x06 \x01(\x04R\btimeouts\"\xc5\x01\n" +
 	"\x06Window\x12*\n" +
-	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\"K\n" +
+	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\x12-\n" +
+	"\aearlier\x18\x02 \x01(\v2\x13.state.v1.HistogramR\aearlier\x129\n" +
+	"\fobservations\x18\x03 \x03(\v2\x15.state.v1.ObservationR\fobservations\x12%\n" +
+	"\x0eworking_routes\x18\x04 \x03(\aR\rworkingRoutes\"\xa8\x01\n" +
+	"\vObservation\x12\x16\n" +
+	"\x06second\x18\x01 \x01(\x03R\x06second\x12\x16\n" +
+	"\x06client\x18\x02 \x01(\aR\x06client\x12\x14\n" +
+	"\x05route\x18\x03 \x01(\aR\x05route\x12\x18\n" +
+	"\asymptom\x18\x04 \x01(\rR\asymptom\x12\x1d\n" +
+	"\n" +
+	"latency_ms\x18\x05 \x01(\rR\tlatencyMs\x12\x1a\n" +
+	"\bcompared\x18\x06 \x01(\bR\bcompared\"K\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x06second\x18\x01 \x01(\x03R\x06second\x12)\n" +
-	"\x05calls\x18\x02 \x01(\v2\x13.state.v1.HistogramR\x05calls\"u\n" +
+	"\x05calls\x18\x02 \x01(\v2\x13.state.v1.HistogramR\x05calls\"\xab\x01\n" +
 	"\tHistogram\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x16\n" +
 	"\x06counts\x18\x03 \x03(\x04R\x06counts\x12\x1c\n" +
-	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\"\x89\x02\n" +
+	"\tabandoned\x18\x04 \x03(\x04R\tabandoned\x12\x1a\n" +
+	"\bsymptoms\x18\x05 \x03(\x04R\bsymptoms\x12\x18\n" +
+	"\asampled\x18\x06 \x01(\x04R\asampled\"\x89\x02\n" +
 	"\bQueryRun\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x14\n" +
@@ -1681,7 +1958,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\x12\x1f\n" +
 	"\vearliest_ms\x18\a \x01(\x03R\n" +
 	"earliestMs\x12&\n" +
-	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xa6\x03\n" +
+	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xc6\x03\n" +
 	"\vQueryResult\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -1698,7 +1975,10 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x06plugin\x18\v \x01(\tR\x06plugin\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x12\x16\n" +
 	"\x06digest\x18\r \x01(\tR\x06digest\x12-\n" +
-	"\x06values\x18\x0e \x01(\v2\x15.plugin.v1.ValueRangeR\x06values\"\xd4\x02\n" +
+	"\x06values\x18\x0e \x01(\v2\x15.plugin.v1.ValueRangeR\x06values\x12\x1e\n" +
+	"\n" +
+	"assessment\x18\x0f \x01(\fR\n" +
+	"assessment\"\xd4\x02\n" +
 	"\fStandbyTrial\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1d\n" +
@@ -1726,64 +2006,70 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
-	(*QueryFailures)(nil),          // 1: state.v1.QueryFailures
-	(*OpenReports)(nil),            // 2: state.v1.OpenReports
-	(*OpenReport)(nil),             // 3: state.v1.OpenReport
-	(*StepCounts)(nil),             // 4: state.v1.StepCounts
-	(*RouteCounts)(nil),            // 5: state.v1.RouteCounts
-	(*VariantCounts)(nil),          // 6: state.v1.VariantCounts
-	(*CallerCounts)(nil),           // 7: state.v1.CallerCounts
-	(*Window)(nil),                 // 8: state.v1.Window
-	(*Bucket)(nil),                 // 9: state.v1.Bucket
-	(*Histogram)(nil),              // 10: state.v1.Histogram
-	(*QueryRun)(nil),               // 11: state.v1.QueryRun
-	(*QueryResult)(nil),            // 12: state.v1.QueryResult
-	(*StandbyTrial)(nil),           // 13: state.v1.StandbyTrial
-	(*StandbyTrial_Calls)(nil),     // 14: state.v1.StandbyTrial.Calls
-	(*v1.StartRolloutRequest)(nil), // 15: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 16: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 17: dona.v1.AnalysisResult
-	(*CohortDraw)(nil),             // 18: state.v1.CohortDraw
-	(*v1.OpenCalls)(nil),           // 19: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 20: dona.v1.Verdict
-	(*v11.ValueRange)(nil),         // 21: plugin.v1.ValueRange
+	(*CanaryPause)(nil),            // 1: state.v1.CanaryPause
+	(*QueryFailures)(nil),          // 2: state.v1.QueryFailures
+	(*OpenReports)(nil),            // 3: state.v1.OpenReports
+	(*OpenReport)(nil),             // 4: state.v1.OpenReport
+	(*StepCounts)(nil),             // 5: state.v1.StepCounts
+	(*RouteCounts)(nil),            // 6: state.v1.RouteCounts
+	(*VariantCounts)(nil),          // 7: state.v1.VariantCounts
+	(*CallerCounts)(nil),           // 8: state.v1.CallerCounts
+	(*Window)(nil),                 // 9: state.v1.Window
+	(*Observation)(nil),            // 10: state.v1.Observation
+	(*Bucket)(nil),                 // 11: state.v1.Bucket
+	(*Histogram)(nil),              // 12: state.v1.Histogram
+	(*QueryRun)(nil),               // 13: state.v1.QueryRun
+	(*QueryResult)(nil),            // 14: state.v1.QueryResult
+	(*StandbyTrial)(nil),           // 15: state.v1.StandbyTrial
+	(*StandbyTrial_Calls)(nil),     // 16: state.v1.StandbyTrial.Calls
+	(*v1.StartRolloutRequest)(nil), // 17: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 18: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 19: dona.v1.AnalysisResult
+	(*CohortDraw)(nil),             // 20: state.v1.CohortDraw
+	(*v1.OpenCalls)(nil),           // 21: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 22: dona.v1.Verdict
+	(*v11.ValueRange)(nil),         // 23: plugin.v1.ValueRange
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	15, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	16, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	16, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	17, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	16, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
-	1,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	17, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	17, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	18, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	18, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	19, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	18, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	2,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
+	19, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
-	18, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
-	3,  // 9: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	19, // 10: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	10, // 11: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	10, // 12: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	10, // 13: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	10, // 14: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	10, // 15: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	7,  // 16: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	5,  // 17: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	6,  // 18: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	6,  // 19: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	9,  // 20: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	10, // 21: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	12, // 22: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	20, // 23: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	21, // 24: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	14, // 25: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
-	14, // 26: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	20, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
+	12, // 9: state.v1.Rollout.usual:type_name -> state.v1.Histogram
+	1,  // 10: state.v1.Rollout.pause:type_name -> state.v1.CanaryPause
+	4,  // 11: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	21, // 12: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	12, // 13: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	12, // 14: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	12, // 15: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	12, // 16: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	12, // 17: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	8,  // 18: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	6,  // 19: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	7,  // 20: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	7,  // 21: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	11, // 22: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	12, // 23: state.v1.Window.earlier:type_name -> state.v1.Histogram
+	10, // 24: state.v1.Window.observations:type_name -> state.v1.Observation
+	12, // 25: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	14, // 26: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	22, // 27: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	23, // 28: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	16, // 29: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
+	16, // 30: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -1798,7 +2084,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1154,6 +1154,8 @@ type VariantRecord struct {
 	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                      // WAITING: it may be older than a restore, so its place in the history means nothing
 	Reconnected        bool                     `protobuf:"varint,17,opt,name=reconnected,proto3" json:"reconnected,omitempty"`                                  // WAITING: its first endpoint had been registered before
 	Gated              bool                     `protobuf:"varint,18,opt,name=gated,proto3" json:"gated,omitempty"`                                              // its controller last reported it as a canary, so it has only the surge endpoints
+	Usual              *Histogram               `protobuf:"bytes,19,opt,name=usual,proto3" json:"usual,omitempty"`                                               // a standby: its successor's calls before the promotion
+	FailingSymptom     string                   `protobuf:"bytes,20,opt,name=failing_symptom,json=failingSymptom,proto3" json:"failing_symptom,omitempty"`       // with failing_successor: describes a symptom other than failures
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1312,6 +1314,20 @@ func (x *VariantRecord) GetGated() bool {
 		return x.Gated
 	}
 	return false
+}
+
+func (x *VariantRecord) GetUsual() *Histogram {
+	if x != nil {
+		return x.Usual
+	}
+	return nil
+}
+
+func (x *VariantRecord) GetFailingSymptom() string {
+	if x != nil {
+		return x.FailingSymptom
+	}
+	return ""
 }
 
 // svc/<service>/flag/<key>; index svc/<service>/flag.
@@ -2126,7 +2142,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\"\xcd\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\x1a\x16state/v1/rollout.proto\"\xcd\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -2236,7 +2252,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
 	"\fUpdatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x122\n" +
-	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xcf\x05\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xa3\x06\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2258,7 +2274,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11failing_successor\x18\x0f \x01(\tR\x10failingSuccessor\x12\x1c\n" +
 	"\tunordered\x18\x10 \x01(\bR\tunordered\x12 \n" +
 	"\vreconnected\x18\x11 \x01(\bR\vreconnected\x12\x14\n" +
-	"\x05gated\x18\x12 \x01(\bR\x05gated\"X\n" +
+	"\x05gated\x18\x12 \x01(\bR\x05gated\x12)\n" +
+	"\x05usual\x18\x13 \x01(\v2\x13.state.v1.HistogramR\x05usual\x12'\n" +
+	"\x0ffailing_symptom\x18\x14 \x01(\tR\x0efailingSymptom\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
@@ -2382,15 +2400,16 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*v1.Endpoint)(nil),            // 33: dona.v1.Endpoint
 	(v1.VariantStatus_Outcome)(0),  // 34: dona.v1.VariantStatus.Outcome
 	(*Leftovers)(nil),              // 35: state.v1.Leftovers
-	(*v1.FlagRule)(nil),            // 36: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 37: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 38: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 39: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 40: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 41: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 42: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 43: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 44: dona.v1.SyncVariantsRequest
+	(*Histogram)(nil),              // 36: state.v1.Histogram
+	(*v1.FlagRule)(nil),            // 37: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 38: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 39: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 40: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 41: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 42: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 43: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 44: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 45: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
@@ -2409,26 +2428,27 @@ var file_state_v1_service_proto_depIdxs = []int32{
 	0,  // 13: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
 	34, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
 	35, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	36, // 16: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	37, // 17: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	18, // 18: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	18, // 19: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	36, // 20: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	37, // 21: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	38, // 22: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	21, // 23: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	39, // 24: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	40, // 25: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	41, // 26: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	42, // 27: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	43, // 28: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	27, // 29: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	44, // 30: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	36, // 16: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	37, // 17: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	38, // 18: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	18, // 19: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	18, // 20: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	37, // 21: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	38, // 22: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	39, // 23: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	21, // 24: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	40, // 25: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	41, // 26: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	42, // 27: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	43, // 28: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	44, // 29: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	27, // 30: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	45, // 31: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2437,6 +2457,7 @@ func file_state_v1_service_proto_init() {
 		return
 	}
 	file_state_v1_delivery_proto_init()
+	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
