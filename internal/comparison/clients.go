@@ -17,12 +17,19 @@ import (
 //	4 bytes  the client's hash, big-endian
 //	1 byte   twice the index of the period, plus 1 for the canary
 //	1 byte   requests
-//	8 bytes  requests by symptom
+//	8 bytes  requests by symptom, without GraphQL errors
+//
+// Hosts of different releases update the same table, so its rows cannot grow. A second table has
+// the key and the number of GraphQL errors, for the rows that have any.
 const (
-	hashLen = 4
-	keyLen  = hashLen + 1
-	rowLen  = keyLen + 1 + int(None)
+	hashLen       = 4
+	keyLen        = hashLen + 1
+	rowLen        = keyLen + 1 + len(rowSymptoms)
+	graphQLRowLen = keyLen + 1
 )
+
+// rowSymptoms is the order of the counters in a row.
+var rowSymptoms = [...]Symptom{Failure, NotFound, ClientError, Denied, RedirectLoop, Redirect, Empty, Slow}
 
 // trackClient adds a request to the client's row. A table with more than maxRows stops
 // tracking the client with the highest hash, and admits only lower ones from then on. That is
@@ -31,54 +38,92 @@ func trackClient(t *statev1.TrafficState, maxRows int, period int, call Call) {
 	if t.Cutoff != 0 && call.Client >= t.Cutoff {
 		return
 	}
-	var fresh [rowLen]byte
-	binary.BigEndian.PutUint32(fresh[:], call.Client)
-	if fresh[hashLen] = byte(2 * period); call.Canary {
-		fresh[hashLen]++
+	var key [keyLen]byte
+	binary.BigEndian.PutUint32(key[:], call.Client)
+	key[hashLen] = byte(2 * period)
+	if call.Canary {
+		key[hashLen]++
 	}
-	at, found := search(t.Clients, fresh[:keyLen])
-	if !found {
-		t.Clients = slices.Insert(t.Clients, at, fresh[:]...)
-	}
-	counters := t.Clients[at+keyLen : at+rowLen]
+	counters := addRow(&t.Clients, rowLen, key[:])
 	if counters[0] == math.MaxUint8 {
-		for i := range counters {
-			counters[i] /= 2
-		}
+		halve(counters)
+		halve(findRow(t.GraphqlErrors, graphQLRowLen, key[:]))
 	}
-	if counters[0]++; call.Symptom != None {
-		counters[1+call.Symptom]++
+	counters[0]++
+	if column := slices.Index(rowSymptoms[:], call.Symptom); column >= 0 {
+		counters[1+column]++
+	} else if call.Symptom == GraphQLError {
+		errors := addRow(&t.GraphqlErrors, graphQLRowLen, key[:])
+		errors[0] = min(errors[0], counters[0]-1) + 1 // an older host halves only the other counters
 	}
 	if len(t.Clients) > maxRows*rowLen {
 		highest := t.Clients[len(t.Clients)-rowLen:][:hashLen]
-		from, _ := search(t.Clients, highest)
-		countClients(t.Counts, t.Clients[from:])
-		t.Clients, t.Cutoff = t.Clients[:from], binary.BigEndian.Uint32(highest)
+		from, _ := search(t.Clients, rowLen, highest)
+		errorsFrom, _ := search(t.GraphqlErrors, graphQLRowLen, highest)
+		countClients(t.Counts, t.Clients[from:], t.GraphqlErrors)
+		t.Clients, t.GraphqlErrors, t.Cutoff = t.Clients[:from], t.GraphqlErrors[:errorsFrom], binary.BigEndian.Uint32(highest)
+	}
+}
+
+func halve(counters []byte) {
+	for i := range counters {
+		counters[i] /= 2
 	}
 }
 
 // search returns the offset of the first row that starts with prefix, or where it would be.
-func search(table, prefix []byte) (offset int, found bool) {
-	i, found := sort.Find(len(table)/rowLen, func(i int) int { return bytes.Compare(prefix, table[i*rowLen:][:len(prefix)]) })
-	return i * rowLen, found
+func search(table []byte, width int, prefix []byte) (offset int, found bool) {
+	i, found := sort.Find(len(table)/width, func(i int) int { return bytes.Compare(prefix, table[i*width:][:len(prefix)]) })
+	return i * width, found
+}
+
+// findRow returns the part of a row that follows its key, or nil.
+func findRow(table []byte, width int, key []byte) []byte {
+	at, found := search(table, width, key)
+	if !found {
+		return nil
+	}
+	return table[at+len(key) : at+width]
+}
+
+// addRow is findRow, but inserts a missing row.
+func addRow(table *[]byte, width int, key []byte) []byte {
+	at, found := search(*table, width, key)
+	if !found {
+		var row [rowLen]byte // the widest kind
+		copy(row[:], key)
+		*table = slices.Insert(*table, at, row[:width]...)
+	}
+	return (*table)[at+len(key) : at+width]
+}
+
+func historyOf(row, graphQLErrors []byte) history {
+	h := history{requests: int(row[keyLen])}
+	for column, s := range rowSymptoms {
+		h.symptoms[s] = int(row[keyLen+1+column])
+	}
+	if errors := findRow(graphQLErrors, graphQLRowLen, row[:keyLen]); errors != nil {
+		h.symptoms[GraphQLError] = min(int(errors[0]), h.requests)
+	}
+	return h
 }
 
 // countClients adds the clients in a table to the periods and the totals of t.
-func countClients(t *donav1.ComparedTraffic, table []byte) {
+func countClients(t *donav1.ComparedTraffic, table, graphQLErrors []byte) {
 	for len(table) >= rowLen {
 		var earlier reached
 		var totals [2]history // on stable and on the canary
 		for hash := table[:hashLen]; len(table) >= rowLen && bytes.HasPrefix(table, hash); table = table[rowLen:] {
 			period, variant := t.Periods[table[hashLen]/2], table[hashLen]%2
-			h := history{requests: int(table[keyLen])}
+			h := historyOf(table, graphQLErrors)
 			totals[variant].requests += h.requests
-			for s, n := range table[keyLen+1 : rowLen] {
-				h.symptoms[s] = int(n)
-				totals[variant].symptoms[s] += int(n)
+			for s, n := range h.symptoms {
+				totals[variant].symptoms[s] += n
 			}
 			cohort := side(period, variant == 1)
 			cohort.StickyClients++
-			if addClients(cohort, 1, h, &earlier); period.Cold {
+			addClients(cohort, 1, h, &earlier)
+			if period.Cold {
 				earlier[Slow] = 0 // latency is evaluated from scratch after the cold start
 			}
 		}
@@ -92,6 +137,6 @@ func countClients(t *donav1.ComparedTraffic, table []byte) {
 }
 
 func tracksClient(t *statev1.TrafficState, client uint32) bool {
-	_, found := search(t.Clients, binary.BigEndian.AppendUint32(make([]byte, 0, hashLen), client))
+	_, found := search(t.Clients, rowLen, binary.BigEndian.AppendUint32(make([]byte, 0, hashLen), client))
 	return found
 }

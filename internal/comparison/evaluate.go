@@ -48,21 +48,11 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		reply.Detail = "no comparison: select this plugin with gate: compare or --gate compare"
 		return reply, nil
 	}
-	a, f := measure(c), worstFinding(c)
-	if f.concern != NoConcern {
-		f = f.locate(c)
-	}
-	if f.concern != Proven && req.GetStepPercent() == 100 {
-		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {
-			f, a.NoControl = uncontrolled, true
-		}
-	}
-	reply.Detail = describeCoverage(c, a, req.GetStableVariant())
-	a.Coverage, a.Concern = reply.Detail[:min(len(reply.Detail), maxCoverageLen)], f.concern
+	a, f := assess(c, req.GetStepPercent(), req.GetStableVariant())
+	reply.Detail = a.Coverage
 	basis := &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
 	if f.concern != NoConcern {
-		reply.Detail = f.describe(req.GetCanaryVariant(), req.GetStableVariant())
-		a.Difference, a.Recurring, basis = difference(f.symptom, f.traffic.GetRoute()), f.recurs(), f.traffic
+		reply.Detail, basis = f.describe(req.GetCanaryVariant(), req.GetStableVariant()), f.traffic
 	}
 	switch {
 	case f.concern == Proven:
@@ -78,7 +68,33 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	return reply, err
 }
 
-func measure(c *donav1.Comparison) (a Assessment) {
+// Assess returns the assessment that Evaluate puts in its state.
+func Assess(c *donav1.Comparison, stepPercent uint32, stableName string) Assessment {
+	a, _ := assess(c, stepPercent, stableName)
+	return a
+}
+
+func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assessment, finding) {
+	if c == nil {
+		return Assessment{}, finding{}
+	}
+	a, f := Measure(c, stableName), worstFinding(c)
+	if f.concern != NoConcern {
+		f = f.locate(c)
+	}
+	if f.concern != Proven && stepPercent == 100 {
+		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {
+			f, a.NoControl = uncontrolled, true
+		}
+	}
+	if f.concern != NoConcern {
+		a.Concern, a.Difference, a.Recurring = f.concern, difference(f.symptom, f.traffic.GetRoute()), f.recurs()
+	}
+	return a, f
+}
+
+// Measure returns only the amount of evidence. It tests nothing, so it reports no concern.
+func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 	for _, t := range []*donav1.ComparedTraffic{c.GetAll(), c.GetUnidentified()} {
 		a.Requests += requestsOf(t)
 		a.Clients += t.GetCanary().GetClients() + t.GetStable().GetClients()
@@ -93,5 +109,7 @@ func measure(c *donav1.Comparison) (a Assessment) {
 		}
 		a.ComparedClients += min(clients, t.GetCanary().GetClients())
 	}
+	coverage := describeCoverage(c, a, stableName)
+	a.Coverage = coverage[:min(len(coverage), maxCoverageLen)]
 	return a
 }

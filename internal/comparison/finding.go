@@ -92,7 +92,7 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 // not have served the same routes yet.
 func slowOverall(c *donav1.Comparison) finding {
 	all := c.GetAll()
-	if c.GetCold() || Covers(c.GetAccepted(), Slow.String()) || !isSlow(duration(all.GetCanary().GetP50Us()), time.Duration(all.GetStable().GetP50Us())*time.Microsecond) {
+	if c.GetCold() || Covers(c.GetAccepted(), Slow.String()) || !slowAt(all, (*donav1.Cohort).GetP50Us) {
 		return finding{}
 	}
 	return finding{traffic: all, symptom: Slow, concern: Possible}
@@ -187,8 +187,12 @@ func matters(canary, baseline, margin float64) bool {
 // muchSlower keeps a small slowdown from counting when it happens to move many responses
 // across the threshold for slow ones.
 func muchSlower(t *donav1.ComparedTraffic) bool {
-	canary, stable := t.GetCanary(), t.GetStable()
-	return stable.GetP50Us() > 0 && (canary.GetP50Us() >= 2*stable.GetP50Us() || canary.GetP90Us() >= 2*stable.GetP90Us())
+	return slowAt(t, (*donav1.Cohort).GetP50Us) || slowAt(t, (*donav1.Cohort).GetP90Us)
+}
+
+// slowAt compares a percentile of the canary's latency with the same one of stable.
+func slowAt(t *donav1.ComparedTraffic, percentile func(*donav1.Cohort) uint64) bool {
+	return IsSlow(time.Duration(percentile(t.GetCanary()))*time.Microsecond, time.Duration(percentile(t.GetStable()))*time.Microsecond)
 }
 
 // affectsMostClients reports whether, at some level, the share of affected clients is more

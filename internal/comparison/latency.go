@@ -43,6 +43,7 @@ func (h histogram) quantile(q float64) time.Duration {
 	return 0
 }
 
-func isSlow(latency, median time.Duration) bool {
+// IsSlow compares a latency with the usual one. It is false if the median is unknown (0).
+func IsSlow(latency, median time.Duration) bool {
 	return median > 0 && latency > max(slowFactor*median, median+slowFloor)
 }

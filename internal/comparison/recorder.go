@@ -50,6 +50,8 @@ type Call struct {
 	Route, Code  string
 	Symptom      Symptom
 	Latency      time.Duration // 0 = not measured
+
+	Sample *donav1.CallSample // nil if Unidentified
 }
 
 // Recorder accumulates the calls of one rollout in a stored message.
@@ -124,7 +126,7 @@ func markSlow(call Call, route, service *statev1.TrafficState) Call {
 	if call.Symptom != None {
 		call.Latency = 0 // an error page says nothing about the speed of the real one
 	}
-	if call.Latency > slowFloor && isSlow(call.Latency, cmp.Or(histogram(route.GetStableLatency()).quantile(0.5), histogram(service.StableLatency).quantile(0.5))) {
+	if call.Latency > slowFloor && IsSlow(call.Latency, cmp.Or(histogram(route.GetStableLatency()).quantile(0.5), histogram(service.StableLatency).quantile(0.5))) {
 		call.Symptom = Slow
 	}
 	return call
@@ -225,7 +227,7 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 
 func summarize(t *statev1.TrafficState) *donav1.ComparedTraffic {
 	counts := proto.CloneOf(t.Counts)
-	countClients(counts, t.Clients)
+	countClients(counts, t.Clients, t.GraphqlErrors)
 	setLatency(counts.Canary, t.CanaryLatency)
 	setLatency(counts.Stable, t.StableLatency)
 	return counts

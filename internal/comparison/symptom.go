@@ -12,7 +12,7 @@ import (
 // Symptom is what was wrong or unusual about a response. The most severe comes first.
 type Symptom uint8
 
-// The symptoms. Their order is also that of the counters in a stored client table.
+// The symptoms. Stored counters are in this order, up to Slow.
 const (
 	Failure Symptom = iota
 	NotFound
@@ -21,6 +21,7 @@ const (
 	RedirectLoop
 	Redirect
 	Empty
+	GraphQLError
 	Slow
 	// None is a normal response. It is also the number of symptoms.
 	None
@@ -39,6 +40,7 @@ var symptoms = [None]struct {
 	RedirectLoop: {"redirect-loop", 0.01, 0.1},
 	Redirect:     {"redirect", 0.05, 0.25},
 	Empty:        {"empty", 0.02, 0.25},
+	GraphQLError: {"graphql-error", 0.01, 0.1},
 	Slow:         {"slow", 0.1, 0.25},
 }
 
@@ -52,6 +54,10 @@ func SymptomOf(call *donav1.CallOutcome, failed bool) Symptom {
 		return Failure
 	case sample.GetForeignAsset():
 		return None
+	case sample.GetMissing():
+		return NotFound
+	case sample.GetGraphqlErrors():
+		return GraphQLError
 	case sample.GetRedirectLoop():
 		return RedirectLoop
 	case sample.GetEmpty():

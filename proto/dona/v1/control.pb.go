@@ -7563,9 +7563,17 @@ type Comparison struct {
 	Recent *ComparedTraffic       `protobuf:"bytes,3,opt,name=recent,proto3" json:"recent,omitempty"` // about the last minute of the step; at first, only a period at 100% is listed
 	// Calls from xDS clients and from callers up to 0.3.0, which report no clients, paths or
 	// response lengths. They are not included in all.
-	Unidentified  *ComparedTraffic `protobuf:"bytes,4,opt,name=unidentified,proto3" json:"unidentified,omitempty"`
-	Cold          bool             `protobuf:"varint,5,opt,name=cold,proto3" json:"cold,omitempty"`        // the canary has only just started to serve
-	Accepted      []string         `protobuf:"bytes,6,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not counted, as SYMPTOM or SYMPTOM:ROUTE
+	Unidentified *ComparedTraffic `protobuf:"bytes,4,opt,name=unidentified,proto3" json:"unidentified,omitempty"`
+	Cold         bool             `protobuf:"varint,5,opt,name=cold,proto3" json:"cold,omitempty"`        // the canary has only just started to serve
+	Accepted     []string         `protobuf:"bytes,6,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not counted, as SYMPTOM or SYMPTOM:ROUTE
+	// Routes that have only had 4xx responses or missing files, mostly on the canary. They are
+	// included in all, and are not tested separately.
+	RejectedRoutes []*ComparedTraffic `protobuf:"bytes,7,rep,name=rejected_routes,json=rejectedRoutes,proto3" json:"rejected_routes,omitempty"`
+	// A visitor's first request after each random assignment, by the variant that the visitor had
+	// before. They show what a change of variant causes, such as a lost session. Each request
+	// counts as a client, and a period's basis_points is the chance of being assigned the canary.
+	AfterStable   *ComparedTraffic `protobuf:"bytes,8,opt,name=after_stable,json=afterStable,proto3" json:"after_stable,omitempty"`
+	AfterCanary   *ComparedTraffic `protobuf:"bytes,9,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7638,6 +7646,27 @@ func (x *Comparison) GetCold() bool {
 func (x *Comparison) GetAccepted() []string {
 	if x != nil {
 		return x.Accepted
+	}
+	return nil
+}
+
+func (x *Comparison) GetRejectedRoutes() []*ComparedTraffic {
+	if x != nil {
+		return x.RejectedRoutes
+	}
+	return nil
+}
+
+func (x *Comparison) GetAfterStable() *ComparedTraffic {
+	if x != nil {
+		return x.AfterStable
+	}
+	return nil
+}
+
+func (x *Comparison) GetAfterCanary() *ComparedTraffic {
+	if x != nil {
+		return x.AfterCanary
 	}
 	return nil
 }
@@ -7793,6 +7822,9 @@ type Cohort struct {
 	Symptoms      []*SymptomCount `protobuf:"bytes,4,rep,name=symptoms,proto3" json:"symptoms,omitempty"`                                 // only those that occurred
 	P50Us         uint64          `protobuf:"varint,5,opt,name=p50_us,json=p50Us,proto3" json:"p50_us,omitempty"`                         // latency of normal responses, in totals only; 0 = not measured
 	P90Us         uint64          `protobuf:"varint,6,opt,name=p90_us,json=p90Us,proto3" json:"p90_us,omitempty"`
+	// Like clients, but of those that the variant served, and a unit counts once however often it
+	// is drawn. In totals only. 0 on both variants = not counted: there are no units, or too many.
+	Visitors      uint64 `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7869,10 +7901,17 @@ func (x *Cohort) GetP90Us() uint64 {
 	return 0
 }
 
+func (x *Cohort) GetVisitors() uint64 {
+	if x != nil {
+		return x.Visitors
+	}
+	return 0
+}
+
 type SymptomCount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of failure, not-found, client-error, denied, redirect-loop, redirect, empty and slow.
-	// A request has at most one symptom.
+	// One of failure, not-found, client-error, denied, redirect-loop, redirect, empty,
+	// graphql-error and slow. A request has at most one symptom.
 	Symptom  string `protobuf:"bytes,1,opt,name=symptom,proto3" json:"symptom,omitempty"`
 	Requests uint64 `protobuf:"varint,2,opt,name=requests,proto3" json:"requests,omitempty"`
 	// Clients with the symptom in any request, and in at least 1/64, 1/8 and 1/2 of their
@@ -7882,6 +7921,7 @@ type SymptomCount struct {
 	EarlierClients []uint64 `protobuf:"varint,4,rep,packed,name=earlier_clients,json=earlierClients,proto3" json:"earlier_clients,omitempty"`
 	ClientRates    float64  `protobuf:"fixed64,5,opt,name=client_rates,json=clientRates,proto3" json:"client_rates,omitempty"` // the sum of each client's rate; divide by Cohort.clients for the mean
 	Code           string   `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                    // the latest status with this symptom, in totals only
+	Visitors       uint64   `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`                           // those of Cohort.visitors that had the symptom
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7956,6 +7996,13 @@ func (x *SymptomCount) GetCode() string {
 		return x.Code
 	}
 	return ""
+}
+
+func (x *SymptomCount) GetVisitors() uint64 {
+	if x != nil {
+		return x.Visitors
+	}
+	return 0
 }
 
 // The details of a call that a caller selected for the compare gate.
@@ -8864,7 +8911,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x8a\x02\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\xc7\x03\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -8872,7 +8919,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06recent\x18\x03 \x01(\v2\x18.dona.v1.ComparedTrafficR\x06recent\x12<\n" +
 	"\funidentified\x18\x04 \x01(\v2\x18.dona.v1.ComparedTrafficR\funidentified\x12\x12\n" +
 	"\x04cold\x18\x05 \x01(\bR\x04cold\x12\x1a\n" +
-	"\baccepted\x18\x06 \x03(\tR\baccepted\"\xac\x01\n" +
+	"\baccepted\x18\x06 \x03(\tR\baccepted\x12A\n" +
+	"\x0frejected_routes\x18\a \x03(\v2\x18.dona.v1.ComparedTrafficR\x0erejectedRoutes\x12;\n" +
+	"\fafter_stable\x18\b \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterStable\x12;\n" +
+	"\fafter_canary\x18\t \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterCanary\"\xac\x01\n" +
 	"\x0fComparedTraffic\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12'\n" +
 	"\x06canary\x18\x02 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
@@ -8882,21 +8932,23 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x12\n" +
 	"\x04cold\x18\x02 \x01(\bR\x04cold\x12'\n" +
 	"\x06canary\x18\x03 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
-	"\x06stable\x18\x04 \x01(\v2\x0f.dona.v1.CohortR\x06stable\"\xc6\x01\n" +
+	"\x06stable\x18\x04 \x01(\v2\x0f.dona.v1.CohortR\x06stable\"\xe2\x01\n" +
 	"\x06Cohort\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x18\n" +
 	"\aclients\x18\x02 \x01(\x04R\aclients\x12%\n" +
 	"\x0esticky_clients\x18\x03 \x01(\x04R\rstickyClients\x121\n" +
 	"\bsymptoms\x18\x04 \x03(\v2\x15.dona.v1.SymptomCountR\bsymptoms\x12\x15\n" +
 	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
-	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\"\xbe\x01\n" +
+	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\x12\x1a\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xda\x01\n" +
 	"\fSymptomCount\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x18\n" +
 	"\aclients\x18\x03 \x03(\x04R\aclients\x12'\n" +
 	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
-	"\x04code\x18\x06 \x01(\tR\x04code\"\x8e\x03\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\x8e\x03\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -9171,65 +9223,68 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	90,  // 86: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
 	90,  // 87: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
 	90,  // 88: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	92,  // 89: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	92,  // 90: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	91,  // 91: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	92,  // 92: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	92,  // 93: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	93,  // 94: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	16,  // 95: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 96: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 97: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	75,  // 98: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 99: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 100: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	47,  // 101: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	50,  // 102: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 103: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	54,  // 104: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	56,  // 105: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	58,  // 106: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	60,  // 107: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	61,  // 108: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	62,  // 109: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	63,  // 110: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	63,  // 111: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	85,  // 112: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	78,  // 113: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	80,  // 114: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	82,  // 115: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	83,  // 116: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	84,  // 117: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	87,  // 118: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 119: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 120: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	46,  // 121: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	76,  // 122: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 123: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 124: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 125: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	51,  // 126: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 127: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	55,  // 128: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	57,  // 129: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	59,  // 130: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 131: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 132: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 133: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	64,  // 134: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	64,  // 135: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	86,  // 136: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	79,  // 137: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	81,  // 138: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 139: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 140: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 141: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	88,  // 142: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	119, // [119:143] is the sub-list for method output_type
-	95,  // [95:119] is the sub-list for method input_type
-	95,  // [95:95] is the sub-list for extension type_name
-	95,  // [95:95] is the sub-list for extension extendee
-	0,   // [0:95] is the sub-list for field type_name
+	90,  // 89: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	90,  // 90: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	90,  // 91: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	92,  // 92: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	92,  // 93: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	91,  // 94: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	92,  // 95: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	92,  // 96: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	93,  // 97: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	16,  // 98: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 99: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 100: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	75,  // 101: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 102: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 103: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	47,  // 104: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	50,  // 105: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 106: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	54,  // 107: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	56,  // 108: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	58,  // 109: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	60,  // 110: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	61,  // 111: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	62,  // 112: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	63,  // 113: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	63,  // 114: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	85,  // 115: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	78,  // 116: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	80,  // 117: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	82,  // 118: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	83,  // 119: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	84,  // 120: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	87,  // 121: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 122: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 123: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	46,  // 124: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	76,  // 125: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 126: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 127: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 128: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	51,  // 129: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 130: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	55,  // 131: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	57,  // 132: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	59,  // 133: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 134: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 135: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 136: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	64,  // 137: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	64,  // 138: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	86,  // 139: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	79,  // 140: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	81,  // 141: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 142: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 143: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 144: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	88,  // 145: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	122, // [122:146] is the sub-list for method output_type
+	98,  // [98:122] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }

@@ -34,6 +34,10 @@ type ComparisonState struct {
 	Warm              bool                   `protobuf:"varint,7,opt,name=warm,proto3" json:"warm,omitempty"` // the canary's cold start is over
 	Accepted          []string               `protobuf:"bytes,8,rep,name=accepted,proto3" json:"accepted,omitempty"`
 	Final             *v1.Comparison         `protobuf:"bytes,9,opt,name=final,proto3" json:"final,omitempty"` // replaces the other fields when the rollout ends
+	RejectedRoutes    []*TrafficState        `protobuf:"bytes,10,rep,name=rejected_routes,json=rejectedRoutes,proto3" json:"rejected_routes,omitempty"`
+	AfterStable       *TrafficState          `protobuf:"bytes,11,opt,name=after_stable,json=afterStable,proto3" json:"after_stable,omitempty"`
+	AfterCanary       *TrafficState          `protobuf:"bytes,12,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
+	Assignments       []*VisitorAssignment   `protobuf:"bytes,13,rep,name=assignments,proto3" json:"assignments,omitempty"` // of the first visitors that brought a unit
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -131,23 +135,131 @@ func (x *ComparisonState) GetFinal() *v1.Comparison {
 	return nil
 }
 
+func (x *ComparisonState) GetRejectedRoutes() []*TrafficState {
+	if x != nil {
+		return x.RejectedRoutes
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetAfterStable() *TrafficState {
+	if x != nil {
+		return x.AfterStable
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetAfterCanary() *TrafficState {
+	if x != nil {
+		return x.AfterCanary
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetAssignments() []*VisitorAssignment {
+	if x != nil {
+		return x.Assignments
+	}
+	return nil
+}
+
+// The latest random assignment of a visitor.
+type VisitorAssignment struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Visitor        uint32                 `protobuf:"fixed32,1,opt,name=visitor,proto3" json:"visitor,omitempty"`
+	Client         uint32                 `protobuf:"fixed32,2,opt,name=client,proto3" json:"client,omitempty"`                                       // changes with every draw
+	PreviousClient uint32                 `protobuf:"fixed32,3,opt,name=previous_client,json=previousClient,proto3" json:"previous_client,omitempty"` // identifies late reports from the previous draw
+	BasisPoints    uint32                 `protobuf:"varint,4,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"`           // the canary's share
+	Canary         bool                   `protobuf:"varint,5,opt,name=canary,proto3" json:"canary,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *VisitorAssignment) Reset() {
+	*x = VisitorAssignment{}
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VisitorAssignment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VisitorAssignment) ProtoMessage() {}
+
+func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VisitorAssignment.ProtoReflect.Descriptor instead.
+func (*VisitorAssignment) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VisitorAssignment) GetVisitor() uint32 {
+	if x != nil {
+		return x.Visitor
+	}
+	return 0
+}
+
+func (x *VisitorAssignment) GetClient() uint32 {
+	if x != nil {
+		return x.Client
+	}
+	return 0
+}
+
+func (x *VisitorAssignment) GetPreviousClient() uint32 {
+	if x != nil {
+		return x.PreviousClient
+	}
+	return 0
+}
+
+func (x *VisitorAssignment) GetBasisPoints() uint32 {
+	if x != nil {
+		return x.BasisPoints
+	}
+	return 0
+}
+
+func (x *VisitorAssignment) GetCanary() bool {
+	if x != nil {
+		return x.Canary
+	}
+	return false
+}
+
 type TrafficState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Counts        *v1.ComparedTraffic    `protobuf:"bytes,1,opt,name=counts,proto3" json:"counts,omitempty"`                                            // all requests, and the clients that are not in the table
-	Clients       []byte                 `protobuf:"bytes,2,opt,name=clients,proto3" json:"clients,omitempty"`                                          // table of per-client counters; see internal/comparison
-	Cutoff        uint32                 `protobuf:"fixed32,3,opt,name=cutoff,proto3" json:"cutoff,omitempty"`                                          // clients with this hash or a higher one are not tracked; 0 = all are
-	CanaryLatency []uint32               `protobuf:"varint,4,rep,packed,name=canary_latency,json=canaryLatency,proto3" json:"canary_latency,omitempty"` // histograms
-	StableLatency []uint32               `protobuf:"varint,5,rep,packed,name=stable_latency,json=stableLatency,proto3" json:"stable_latency,omitempty"`
-	RouteHash     uint64                 `protobuf:"fixed64,6,opt,name=route_hash,json=routeHash,proto3" json:"route_hash,omitempty"`
-	Popularity    uint64                 `protobuf:"varint,7,opt,name=popularity,proto3" json:"popularity,omitempty"`
-	LastUsed      uint64                 `protobuf:"varint,8,opt,name=last_used,json=lastUsed,proto3" json:"last_used,omitempty"` // the service's request count at the route's last request
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Counts          *v1.ComparedTraffic    `protobuf:"bytes,1,opt,name=counts,proto3" json:"counts,omitempty"`                                            // all requests, and the clients that are not in the table
+	Clients         []byte                 `protobuf:"bytes,2,opt,name=clients,proto3" json:"clients,omitempty"`                                          // table of per-client counters; see internal/comparison
+	Cutoff          uint32                 `protobuf:"fixed32,3,opt,name=cutoff,proto3" json:"cutoff,omitempty"`                                          // clients with this hash or a higher one are not tracked; 0 = all are
+	CanaryLatency   []uint32               `protobuf:"varint,4,rep,packed,name=canary_latency,json=canaryLatency,proto3" json:"canary_latency,omitempty"` // histograms
+	StableLatency   []uint32               `protobuf:"varint,5,rep,packed,name=stable_latency,json=stableLatency,proto3" json:"stable_latency,omitempty"`
+	RouteHash       uint64                 `protobuf:"fixed64,6,opt,name=route_hash,json=routeHash,proto3" json:"route_hash,omitempty"`
+	Popularity      uint64                 `protobuf:"varint,7,opt,name=popularity,proto3" json:"popularity,omitempty"`
+	LastUsed        uint64                 `protobuf:"varint,8,opt,name=last_used,json=lastUsed,proto3" json:"last_used,omitempty"`                       // the service's request count at the route's last request
+	GraphqlErrors   []byte                 `protobuf:"bytes,9,opt,name=graphql_errors,json=graphqlErrors,proto3" json:"graphql_errors,omitempty"`         // one more counter for the rows of clients that have any
+	Visitors        []byte                 `protobuf:"bytes,10,opt,name=visitors,proto3" json:"visitors,omitempty"`                                       // table of each visitor's symptoms; see internal/comparison
+	VisitorRequests uint64                 `protobuf:"varint,11,opt,name=visitor_requests,json=visitorRequests,proto3" json:"visitor_requests,omitempty"` // the requests in that table; it is used only if it has all of them
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TrafficState) Reset() {
 	*x = TrafficState{}
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -159,7 +271,7 @@ func (x *TrafficState) String() string {
 func (*TrafficState) ProtoMessage() {}
 
 func (x *TrafficState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -172,7 +284,7 @@ func (x *TrafficState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficState.ProtoReflect.Descriptor instead.
 func (*TrafficState) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *TrafficState) GetCounts() *v1.ComparedTraffic {
@@ -231,6 +343,27 @@ func (x *TrafficState) GetLastUsed() uint64 {
 	return 0
 }
 
+func (x *TrafficState) GetGraphqlErrors() []byte {
+	if x != nil {
+		return x.GraphqlErrors
+	}
+	return nil
+}
+
+func (x *TrafficState) GetVisitors() []byte {
+	if x != nil {
+		return x.Visitors
+	}
+	return nil
+}
+
+func (x *TrafficState) GetVisitorRequests() uint64 {
+	if x != nil {
+		return x.VisitorRequests
+	}
+	return 0
+}
+
 // svc/<service>/accepted: deliberate differences of variants that are not promoted yet.
 type AcceptedDifferences struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -241,7 +374,7 @@ type AcceptedDifferences struct {
 
 func (x *AcceptedDifferences) Reset() {
 	*x = AcceptedDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -253,7 +386,7 @@ func (x *AcceptedDifferences) String() string {
 func (*AcceptedDifferences) ProtoMessage() {}
 
 func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -266,7 +399,7 @@ func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedDifferences.ProtoReflect.Descriptor instead.
 func (*AcceptedDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AcceptedDifferences) GetVariants() []*VariantDifferences {
@@ -286,7 +419,7 @@ type VariantDifferences struct {
 
 func (x *VariantDifferences) Reset() {
 	*x = VariantDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -298,7 +431,7 @@ func (x *VariantDifferences) String() string {
 func (*VariantDifferences) ProtoMessage() {}
 
 func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -311,7 +444,7 @@ func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantDifferences.ProtoReflect.Descriptor instead.
 func (*VariantDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *VariantDifferences) GetVariant() string {
@@ -343,7 +476,7 @@ type CohortDraw struct {
 
 func (x *CohortDraw) Reset() {
 	*x = CohortDraw{}
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +488,7 @@ func (x *CohortDraw) String() string {
 func (*CohortDraw) ProtoMessage() {}
 
 func (x *CohortDraw) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +501,7 @@ func (x *CohortDraw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CohortDraw.ProtoReflect.Descriptor instead.
 func (*CohortDraw) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CohortDraw) GetNumber() uint32 {
@@ -410,7 +543,7 @@ var File_state_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x94\x03\n" +
+	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x8a\x05\n" +
 	"\x0fComparisonState\x12(\n" +
 	"\x03all\x18\x01 \x01(\v2\x16.state.v1.TrafficStateR\x03all\x12.\n" +
 	"\x06routes\x18\x02 \x03(\v2\x16.state.v1.TrafficStateR\x06routes\x12.\n" +
@@ -420,7 +553,18 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x14first_canary_unix_ms\x18\x06 \x01(\x03R\x11firstCanaryUnixMs\x12\x12\n" +
 	"\x04warm\x18\a \x01(\bR\x04warm\x12\x1a\n" +
 	"\baccepted\x18\b \x03(\tR\baccepted\x12)\n" +
-	"\x05final\x18\t \x01(\v2\x13.dona.v1.ComparisonR\x05final\"\x9c\x02\n" +
+	"\x05final\x18\t \x01(\v2\x13.dona.v1.ComparisonR\x05final\x12?\n" +
+	"\x0frejected_routes\x18\n" +
+	" \x03(\v2\x16.state.v1.TrafficStateR\x0erejectedRoutes\x129\n" +
+	"\fafter_stable\x18\v \x01(\v2\x16.state.v1.TrafficStateR\vafterStable\x129\n" +
+	"\fafter_canary\x18\f \x01(\v2\x16.state.v1.TrafficStateR\vafterCanary\x12=\n" +
+	"\vassignments\x18\r \x03(\v2\x1b.state.v1.VisitorAssignmentR\vassignments\"\xa9\x01\n" +
+	"\x11VisitorAssignment\x12\x18\n" +
+	"\avisitor\x18\x01 \x01(\aR\avisitor\x12\x16\n" +
+	"\x06client\x18\x02 \x01(\aR\x06client\x12'\n" +
+	"\x0fprevious_client\x18\x03 \x01(\aR\x0epreviousClient\x12!\n" +
+	"\fbasis_points\x18\x04 \x01(\rR\vbasisPoints\x12\x16\n" +
+	"\x06canary\x18\x05 \x01(\bR\x06canary\"\x8a\x03\n" +
 	"\fTrafficState\x120\n" +
 	"\x06counts\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x06counts\x12\x18\n" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x16\n" +
@@ -432,7 +576,11 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
 	"popularity\x18\a \x01(\x04R\n" +
 	"popularity\x12\x1b\n" +
-	"\tlast_used\x18\b \x01(\x04R\blastUsed\"O\n" +
+	"\tlast_used\x18\b \x01(\x04R\blastUsed\x12%\n" +
+	"\x0egraphql_errors\x18\t \x01(\fR\rgraphqlErrors\x12\x1a\n" +
+	"\bvisitors\x18\n" +
+	" \x01(\fR\bvisitors\x12)\n" +
+	"\x10visitor_requests\x18\v \x01(\x04R\x0fvisitorRequests\"O\n" +
 	"\x13AcceptedDifferences\x128\n" +
 	"\bvariants\x18\x01 \x03(\v2\x1c.state.v1.VariantDifferencesR\bvariants\"P\n" +
 	"\x12VariantDifferences\x12\x18\n" +
@@ -460,29 +608,34 @@ func file_state_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_state_v1_comparison_proto_rawDescData
 }
 
-var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_state_v1_comparison_proto_goTypes = []any{
 	(*ComparisonState)(nil),     // 0: state.v1.ComparisonState
-	(*TrafficState)(nil),        // 1: state.v1.TrafficState
-	(*AcceptedDifferences)(nil), // 2: state.v1.AcceptedDifferences
-	(*VariantDifferences)(nil),  // 3: state.v1.VariantDifferences
-	(*CohortDraw)(nil),          // 4: state.v1.CohortDraw
-	(*v1.Comparison)(nil),       // 5: dona.v1.Comparison
-	(*v1.ComparedTraffic)(nil),  // 6: dona.v1.ComparedTraffic
+	(*VisitorAssignment)(nil),   // 1: state.v1.VisitorAssignment
+	(*TrafficState)(nil),        // 2: state.v1.TrafficState
+	(*AcceptedDifferences)(nil), // 3: state.v1.AcceptedDifferences
+	(*VariantDifferences)(nil),  // 4: state.v1.VariantDifferences
+	(*CohortDraw)(nil),          // 5: state.v1.CohortDraw
+	(*v1.Comparison)(nil),       // 6: dona.v1.Comparison
+	(*v1.ComparedTraffic)(nil),  // 7: dona.v1.ComparedTraffic
 }
 var file_state_v1_comparison_proto_depIdxs = []int32{
-	1, // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
-	1, // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
-	1, // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
-	1, // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
-	5, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
-	6, // 5: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	3, // 6: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	2,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
+	2,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
+	2,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
+	2,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
+	6,  // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
+	2,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
+	2,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
+	2,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
+	1,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
+	7,  // 9: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	4,  // 10: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
@@ -496,7 +649,7 @@ func file_state_v1_comparison_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_comparison_proto_rawDesc), len(file_state_v1_comparison_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
