@@ -29,8 +29,8 @@ func Of(method, urlPath string) string {
 	name := append(buffer[:0], cmp.Or(method[:min(len(method), maxMethodLen)], "GET")...)
 	name = append(name, ' ')
 	for segment := range strings.SplitSeq(strings.TrimPrefix(urlPath, "/"), "/") {
-		switch ext := assetExtension(segment); {
-		case ext != "" && (isID(strings.TrimSuffix(segment, ext)) || HashedAsset(segment)):
+		switch ext := StaticExtension(segment); {
+		case ext != "" && (isID(strings.TrimSuffix(segment, ext)) || hasHash(segment)):
 			segment = "*" + ext
 		case isID(strings.TrimSuffix(segment, ext)):
 			segment = "*"
@@ -67,20 +67,18 @@ var assetExtensions = []string{
 	".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".avif", ".ico",
 }
 
-func assetExtension(name string) string {
+// StaticExtension returns the extension of a path that names a static file, or "".
+func StaticExtension(name string) string {
 	if ext := path.Ext(name); slices.Contains(assetExtensions, ext) {
 		return ext
 	}
 	return ""
 }
 
-// HashedAsset reports whether a path names a static file whose name or directory seems to
-// contain a content hash or a build ID. Such a file usually exists in only one build.
-func HashedAsset(urlPath string) bool {
-	if assetExtension(urlPath) == "" {
-		return false
-	}
-	for word := range strings.FieldsFuncSeq(urlPath, func(c rune) bool { return c == '/' || c == '.' }) {
+// hasHash reports whether a file's name seems to contain a content hash. Its route omits the
+// name, so that it is the same in every build.
+func hasHash(name string) bool {
+	for word := range strings.SplitSeq(name, ".") {
 		if len(word) >= minHashLen && strings.ContainsFunc(word[1:], func(c rune) bool { return unicode.IsDigit(c) || unicode.IsUpper(c) }) {
 			return true
 		}

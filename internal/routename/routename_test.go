@@ -27,13 +27,13 @@ func TestOf(t *testing.T) {
 	}
 }
 
-func TestHashedAsset(t *testing.T) {
-	for path, want := range map[string]bool{
-		"/static/main.3f9a1c7e.js": true, "/assets/index-Bx-qfa_d.css": true, "/_next/static/k9Zq0aPlw/manifest.js": true,
-		"/static/application.js": false, "/favicon.ico": false, "/orders/123456789": false,
+func TestStaticExtension(t *testing.T) {
+	for path, want := range map[string]string{
+		"/static/main.3f9a1c7e.js": ".js", "/static/application.css": ".css", "/favicon.ico": ".ico",
+		"/orders/123456789": "", "/app.js/edit": "", "/login.php": "",
 	} {
-		if HashedAsset(path) != want {
-			t.Errorf("HashedAsset(%q) is not %t", path, want)
+		if got := StaticExtension(path); got != want {
+			t.Errorf("StaticExtension(%q) = %q, want %q", path, got, want)
 		}
 	}
 }

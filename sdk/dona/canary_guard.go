@@ -46,14 +46,14 @@ func (s *Service) useStale() { s.routeBy(&state{program: s.held.program, stale: 
 // routeBy makes a state of the held snapshot current, with a guard if it has a canary.
 func (s *Service) routeBy(normal *state) {
 	config := s.held.snapshot.Config()
-	normal.silent = silentIDs(config)
+	normal.silent, normal.monitoring = silentIDs(config), monitoringOf(config.Weights)
 	s.ingress.Store(newIngressSettings(config, normal.program))
 	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {
 		canary := config.Weights[at].Variant
 		if program, err := s.compile(demote(config, canary)); err == nil {
-			guard = &canaryGuard{variant: canary, normal: normal, avoiding: &state{program: program, stale: normal.stale, silent: normal.silent}}
+			guard = &canaryGuard{variant: canary, normal: normal, avoiding: &state{program: program, stale: normal.stale, silent: normal.silent, monitoring: normal.monitoring}}
 		}
 	}
 	if old := s.guard.Load(); guard != nil && old != nil && old.variant == guard.variant && s.current.Load() == old.avoiding {

@@ -104,8 +104,7 @@ type Pick struct {
 	load     *plan.Load
 	ended    func(Outcome, bool) // of the observer, or nil
 	index    int32
-	assigned assignment
-	_        [4]byte // a multiple of 16 bytes is copied without overlapping moves, which stall
+	assigned assignment // it makes Pick a multiple of 16 bytes, which is copied without overlapping moves that stall
 }
 
 // Outcome is the result of a call. Rollouts and outlier ejection use it.
@@ -138,7 +137,7 @@ func (p *Pick) done(o Outcome, route string, sample report.Sample) {
 	p.load.End()
 	p.load = nil
 	outcome := report.Outcome{Success: o.Success, Latency: o.Latency, Code: o.Code, Route: route}
-	if reporter := p.service.client.reporter; sample.Share != 0 {
+	if reporter := p.service.client.reporter; sample.Selected {
 		reporter.Sampled(p.program, p.index, outcome, sample)
 	} else {
 		reporter.Outcome(p.program, p.index, outcome)

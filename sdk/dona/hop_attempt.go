@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 )
 
 // attempt is one HTTP exchange with one endpoint. It also wraps the response body,
@@ -32,12 +33,13 @@ type attempt struct {
 	grpcDeadline time.Time
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
-	received     atomic.Bool // part of the response body has arrived
-	refused      bool        // the endpoint refused the connection
-	reached      bool        // the endpoint accepted the request, but sent no valid response
-	method       string      // the path of a gRPC or gRPC-Web request
-	grpc         bool        // the response is gRPC or gRPC-Web
-	web          *webFrames  // nil unless the response is gRPC-Web
+	received     atomic.Bool       // part of the response body has arrived
+	refused      bool              // the endpoint refused the connection
+	reached      bool              // the endpoint accepted the request, but sent no valid response
+	method       string            // the path of a gRPC or gRPC-Web request
+	grpc         bool              // the response is gRPC or gRPC-Web
+	web          *webFrames        // nil unless the response is gRPC-Web
+	graphQL      *graphql.Response // nil unless this is a sampled GraphQL request
 
 	resp   *http.Response
 	body   io.ReadCloser
@@ -146,6 +148,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	if isGRPCWeb(kind) && routes.InRollout() {
 		out.Header.Del("Accept-Encoding") // a compressed body would hide the status
 	}
+	a.selectGraphQL()
 	if out.Host == "" {
 		out.Host = req.URL.Host
 	}
@@ -218,14 +221,7 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	if !first {
 		return result
 	}
-	// The compare gate must see a missing route even if another variant then serves it.
-	sample := a.sample(how == flight.Completed)
-	v, variant := a.hop.visit, a.pick.Endpoint.Variant
-	if v.lostSession(a.resp, variant) || (sample.Share == 0 || sample.ForeignAsset) && v != nil && v.misrouted(a.resp, variant) {
-		a.pick.Cancel()
-	} else {
-		a.pick.report(result, sample)
-	}
+	a.report(result, a.sample(how == flight.Completed))
 	return result
 }
 

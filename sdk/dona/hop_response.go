@@ -21,6 +21,12 @@ func (a *attempt) wrap(resp *http.Response) {
 	a.resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)
 	resp.Body = a
+	if a.pick.assigned.purpose != notSampled {
+		a.notePage()
+	}
+	if a.graphQL != nil {
+		a.graphQL.Begin(resp)
+	}
 	if a.grpc = hasGRPCStatus(resp); a.grpc {
 		a.status = flight.GRPCStatus(codes.OK)
 		switch {
@@ -65,6 +71,9 @@ func (a *attempt) Read(p []byte) (int, error) {
 	n, err := a.body.Read(p)
 	if n > 0 {
 		a.received.Store(true)
+		if a.graphQL != nil {
+			a.graphQL.Add(p[:n])
+		}
 	}
 	if err != nil && a.resetEndsRejection(err) {
 		err = io.EOF

@@ -2,14 +2,11 @@ package dona
 
 import (
 	"math/rand/v2"
-	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
@@ -17,25 +14,70 @@ import (
 // fullSampleRate is how many calls per second a caller samples before it begins to skip some.
 const fullSampleRate = 64
 
-// assignment records that the traffic split assigned a request at random. Only such requests
-// can be compared. It is zero for flags, failover and last resorts, and outside a rollout.
+// assignment records that the traffic split assigned a request while the hosts want samples. It
+// is zero for flags, failover and last resorts, and outside a rollout and its standby time.
 type assignment struct {
-	client uint32 // 0 = no unit
-	share  uint16 // the canary's, in basis points
-	pinned bool   // the request stayed with the variant of its page instead
-	trial  bool   // a standby trial assigned it, and share is the standby's
+	client  uint32 // 0 = no unit
+	visitor uint32 // like client, but the same in every draw
+	share   uint16 // the canary's, in basis points; 0 = the request is not being compared
+	pinned  bool   // the request stayed with the variant of its page instead
+	purpose samplePurpose
 }
 
-func newAssignment(key uint64, share uint16, unit string) assignment {
-	a := assignment{share: share}
-	if unit != "" {
-		a.client = max(1, uint32(hash.Mix(hash.Sum(key, unit))))
+type samplePurpose uint8
+
+const (
+	notSampled    samplePurpose = iota
+	forComparison               // of the canary with stable
+	forTrial                    // of a standby; the share is the standby's
+	forMonitoring               // while no variants are being compared
+	forOtherGate                // like forMonitoring, while a gate without samples evaluates the canary
+)
+
+// monitoring is a snapshot's request for samples of the calls that are not being compared.
+type monitoring struct {
+	key     uint64 // a hash of VariantWeight.visitor_key
+	purpose samplePurpose
+}
+
+func monitoringOf(weights []*donav1.VariantWeight) monitoring {
+	if len(weights) == 0 || weights[0].VisitorKey == "" {
+		return monitoring{}
+	}
+	m := monitoring{key: hash.Sum(hash.Offset, weights[0].VisitorKey), purpose: forMonitoring}
+	if slices.ContainsFunc(weights, hasOtherGate) {
+		m.purpose = forOtherGate
+	}
+	return m
+}
+
+func hasOtherGate(w *donav1.VariantWeight) bool {
+	hasTraffic := w.Weight > 0 || w.BasisPoints > 0
+	return w.UnderAnalysis && w.SampleKey == "" && hasTraffic
+}
+
+// assign returns the assignment of a request that had the given chance of reaching the canary.
+func (m monitoring) assign(sampleKey uint64, share uint16, unit string) assignment {
+	a := assignment{client: keyedHash(sampleKey, unit), visitor: keyedHash(m.key, unit), share: share, purpose: m.purpose}
+	if share != 0 {
+		a.purpose = forComparison
 	}
 	return a
 }
 
+// keyedHash returns 0 only if the key or the text is missing.
+func keyedHash(key uint64, text string) uint32 {
+	if key == 0 || text == "" {
+		return 0
+	}
+	return max(1, uint32(hash.Mix(hash.Sum(key, text))))
+}
+
 // sampler selects calls for the compare gate, regardless of their variant and outcome.
-type sampler struct{ second, calls atomic.Int64 }
+type sampler struct {
+	second, calls atomic.Int64
+	sawPage       atomic.Bool // the service has returned an HTML page while samples were taken
+}
 
 // selects accepts the nth call of a second with probability fullSampleRate/n, so the number
 // of samples grows only with the logarithm of the traffic.
@@ -49,42 +91,15 @@ func (s *sampler) selects() bool {
 
 // sample returns the zero Sample unless the call is selected.
 func (p *Pick) sample(route string) report.Sample {
-	a := p.assigned
-	if a.share == 0 || !p.service.sampler.selects() {
+	if p.assigned.purpose == notSampled || !p.service.sampler.selects() {
 		return report.Sample{}
 	}
-	return report.Sample{Share: a.share, Client: a.client, Pinned: a.pinned, Trial: a.trial, Route: route}
+	return p.assigned.sample(route)
 }
 
-// sample adds the details of an HTTP exchange. complete means that the whole body was read.
-func (a *attempt) sample(complete bool) report.Sample {
-	s, req := a.pick.sample(a.call.Route), a.req
-	if s.Share == 0 || a.method != "" {
-		return s
+func (a assignment) sample(route string) report.Sample {
+	return report.Sample{
+		Selected: true, Share: a.share, Client: a.client, Visitor: a.visitor,
+		Pinned: a.pinned, Trial: a.purpose == forTrial, Route: route,
 	}
-	if s.Route = routename.Of(req.Method, req.URL.Path); a.resp == nil {
-		return s
-	}
-	switch status := a.resp.StatusCode; {
-	case status == http.StatusOK:
-		s.Empty = complete && !a.received.Load() && req.Method != http.MethodHead && req.Method != http.MethodOptions
-	case status == http.StatusNotFound:
-		s.ForeignAsset = routename.HashedAsset(req.URL.Path) && !a.hop.visit.onlyFrom(a.pick.Endpoint.Variant)
-	case status/100 == 3 && safeMethod(req.Method):
-		s.RedirectLoop = redirectsToItself(&a.out, a.resp.Header.Get("Location"))
-	}
-	return s
-}
-
-// redirectsToItself ignores the query, to which a login page usually adds the previous URL.
-func redirectsToItself(req *http.Request, location string) bool {
-	base := url.URL{Host: req.Host, Path: req.URL.Path}
-	target, err := base.Parse(location)
-	return err == nil && location != "" && target.Path == base.Path && strings.EqualFold(target.Host, base.Host)
-}
-
-// onlyFrom reports whether a page made the request, and all of the visitor's pages came from
-// one variant. It is false without sticky sessions.
-func (v *visit) onlyFrom(variant string) bool {
-	return v != nil && v.fromPage && slices.Equal(v.tags, []string{v.tag(variant)})
 }

@@ -76,7 +76,7 @@ func TestSamplesOfResponses(t *testing.T) {
 		}
 		want := []string{
 			"GET /orders/* false false false\n", "GET /empty true false false\n", "GET /chunked true false false\n", "GET /login false true false\n",
-			"GET /moved false false false\n", "GET /*.js false false true\n", "GET /app.js false false false\n", "HEAD /empty false false false\n",
+			"GET /moved false false false\n", "GET /*.js false false true\n", "GET /app.js false false true\n", "HEAD /empty false false false\n",
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("route, empty, loop, foreign asset:\n%s\nwant\n%s", got, want)

@@ -30,6 +30,7 @@ type Service struct {
 	calls     flight.Set
 	outliers  outliers
 	sampler   sampler
+	pages     recentPages
 	confirmed confirmations
 	probing   sync.Once
 
@@ -55,6 +56,8 @@ type state struct {
 	stale   bool
 	trial   *donav1.VariantWeight // the standby that is being tried, or nil
 	silent  map[string]bool       // by endpoint ID
+
+	monitoring monitoring
 }
 
 // watchStatus is what the watch last saw.
@@ -111,8 +114,8 @@ func (s *Service) pickInto(ctx context.Context, req *Request, pick *Pick, v *vis
 		pick.Endpoint = p.Endpoint(res.Endpoint) // no pointer, so no write barrier
 		d.Variant, d.Flag = pick.Endpoint.Variant, p.Flag(res.Flag)
 		pick.service, pick.program, pick.index, pick.load = s, p, res.Endpoint, res.Load
-		if key, share := p.Sampling(&res); share != 0 {
-			pick.assigned = newAssignment(key, share, req.Unit)
+		if key, share := p.Sampling(&res); share != 0 || st.monitoring.key != 0 && res.Kind == KindWeight {
+			pick.assigned = st.monitoring.assign(key, share, req.Unit)
 		}
 	}
 	if res.TypeErrors != 0 {

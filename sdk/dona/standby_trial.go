@@ -4,7 +4,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 
-	"github.com/dodona-project/dodona/internal/routename"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -22,14 +21,16 @@ func standbyOnTrial(config *donav1.ConfigSnapshot) *donav1.VariantWeight {
 // not suit migrated data, so it gets only requests that change nothing.
 func (h *hop) tryStandby(req *http.Request, pick *Pick) {
 	s := h.service
-	standby := s.current.Load().trial
+	st := s.current.Load()
+	standby := st.trial
 	if standby == nil || h.endpoint.ID != "" || pick.Decision.Kind != KindWeight || pick.Endpoint.Variant == standby.Variant {
 		return
 	}
-	readOnly := (req.Method == "" || req.Method == http.MethodGet || req.Method == http.MethodHead) && req.Header.Get("Upgrade") == ""
-	if !readOnly || routename.HashedAsset(req.URL.Path) || isSocketIO(req.URL) {
+	readOnly := isRead(req) && req.Header.Get("Upgrade") == ""
+	if !readOnly || s.isPageFile(req, kindOf(req)) || isSocketIO(req.URL) {
 		return
 	}
+	trial := assignment{visitor: keyedHash(st.monitoring.key, h.request.Unit), share: uint16(standby.TrialBasisPoints), purpose: forTrial}
 	if rand.Uint32N(10_000) < standby.TrialBasisPoints {
 		other, ok := h.pickVariant(req.Context(), false, func(variant string) bool { return variant == standby.Variant })
 		if !ok {
@@ -38,5 +39,5 @@ func (h *hop) tryStandby(req *http.Request, pick *Pick) {
 		pick.Cancel()
 		*pick, h.triedStandby = other, true
 	}
-	pick.assigned = assignment{share: uint16(standby.TrialBasisPoints), trial: true}
+	pick.assigned = trial
 }

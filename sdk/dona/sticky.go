@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"net/http"
-	"path"
 	"slices"
 	"strings"
 
@@ -41,20 +40,16 @@ type visit struct {
 	pins     []string // of all services, newest first
 	kept     string   // the ID of the endpoint that a pin selected
 
-	// Requests that are neither, such as those of API clients, have both set to false.
-	page     bool // a browser loads a page
-	fromPage bool // an open page makes the request
-	session  bool // it continues a Socket.IO session, and is routed as if a page made it
-
-	retriable bool // another variant may be tried if the resource is missing
-	code      bool // the path names a script or a style sheet
+	requestKind
 	next      Pick // for hop.send to use
 	searching bool // the request is being tried on variants that it was not assigned to
+	search    searchResult
+	held      *heldMiss
 }
 
 func newVisit(service *Service, req *http.Request) *visit {
 	sum := sha256.Sum256([]byte(service.name))
-	v := &visit{service: service, prefix: hex.EncodeToString(sum[:4])}
+	v := &visit{service: service, requestKind: kindOf(req), prefix: hex.EncodeToString(sum[:4])}
 	fields := []string{""}
 	if cookie, err := req.Cookie(stickyCookie); err == nil && len(cookie.Value) < 1024 {
 		fields = strings.Split(cookie.Value, ".")
@@ -72,17 +67,6 @@ func newVisit(service *Service, req *http.Request) *visit {
 			v.tags = append(v.tags, tag)
 		}
 	}
-	if mode := req.Header.Get("Sec-Fetch-Mode"); mode != "" {
-		v.page, v.fromPage = mode == "navigate", mode != "navigate"
-	} else { // browsers omit Sec-Fetch-* on plain HTTP
-		v.page = strings.HasPrefix(req.Header.Get("Accept"), "text/html")
-		v.fromPage = !v.page && (req.Referer() != "" || req.Header.Get("Origin") != "")
-	}
-	if v.session = continuesSession(req.URL); v.session {
-		v.page, v.fromPage = false, true
-	}
-	v.retriable = !v.page && !hasBody(req) && (req.Method == http.MethodGet || req.Method == http.MethodHead)
-	v.code = slices.Contains([]string{".js", ".mjs", ".css"}, path.Ext(req.URL.Path))
 	return v
 }
 
@@ -96,13 +80,6 @@ func (v *visit) sign(text string) string {
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(v.prefix + v.unit + text))
 	return hex.EncodeToString(mac.Sum(nil)[:10])
-}
-
-// missing reports whether a variant lacks the resource. Servers of single-page applications
-// respond to any unknown path with their index page.
-func (v *visit) missing(resp *http.Response) bool {
-	return v.retriable && (resp.StatusCode == http.StatusNotFound ||
-		v.code && resp.StatusCode == http.StatusOK && strings.HasPrefix(contentType(resp.Header), "text/html"))
 }
 
 // misrouted reports whether a response must not count for or against its variant, because

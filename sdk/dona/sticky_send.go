@@ -81,21 +81,30 @@ func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http
 	if !slices.Contains(others, current) {
 		others = append(others, current)
 	}
-	resend := func(tag string) {
-		if v.revisit(req.Context(), h, tag, true) {
-			if err == nil {
-				closeBody(resp.Body)
-			}
-			h.attempts, v.searching = 0, unknown
-			resp, err = h.send(base, req) //nolint:bodyclose // the next call or the caller closes it
+	resend := func(tag string) (sent bool) {
+		if !v.revisit(req.Context(), h, tag, true) {
+			return false
 		}
+		if err == nil {
+			closeBody(resp.Body)
+		}
+		h.attempts, v.searching = 0, unknown
+		resp, err = h.send(base, req) //nolint:bodyclose // the next call or the caller closes it
+		return true
 	}
 	others = without(others, served)
+	result := foundNowhere
 	for _, tag := range others[:min(len(others), 1+maxServiceTags)] {
-		if resend(tag); err != nil || !v.missing(resp) {
+		sent := resend(tag)
+		if err != nil || !v.missing(resp) {
+			result = maybeElsewhere
 			break
 		}
+		if sent && v.tag(h.endpoint.Variant) != tag { // failover reached another variant
+			result = maybeElsewhere
+		}
 	}
+	v.endSearch(result)
 	if unknown && (err != nil || resp.StatusCode >= http.StatusInternalServerError) {
 		resend(served) // a failing canary must not affect the visitors of other variants
 	}

@@ -18,9 +18,10 @@ const (
 )
 
 // Routes names the calls to one service for a rollout's checks per route. Outside a
-// rollout it names none, so that reports stay small.
+// rollout and its standby time it names none, so that reports stay small.
 type Routes struct {
-	canary atomic.Pointer[donav1.VariantWeight]
+	canary    atomic.Pointer[donav1.VariantWeight]
+	monitored atomic.Bool // the hosts want samples even without a canary
 
 	mu     sync.RWMutex
 	served map[string]bool // gRPC methods that have returned OK
@@ -33,6 +34,7 @@ func (r *Routes) Update(weights []*donav1.VariantWeight) {
 		canary = weights[at]
 	}
 	r.canary.Store(canary)
+	r.monitored.Store(len(weights) > 0 && weights[0].VisitorKey != "")
 }
 
 // InRollout reports whether the service has a canary under analysis.
@@ -50,7 +52,7 @@ func (r *Routes) HTTP(method, path string) string {
 // GRPC returns the name under which to report a gRPC call. The host matches it against the
 // declared routes.
 func (r *Routes) GRPC(method string) string {
-	if r.InRollout() && validMethod(method) {
+	if (r.InRollout() || r.monitored.Load()) && validMethod(method) {
 		return method
 	}
 	return r.HTTP(http.MethodPost, method)

@@ -11,13 +11,16 @@ import (
 // maxSamples is how many of a batch's calls can have a sample.
 const maxSamples = 512
 
-// Sample has the fields of donav1.CallSample. A zero Share means that the call has none.
+// Sample has the fields of donav1.CallSample.
 type Sample struct {
-	Route  string
-	Client uint32
-	Share  uint16
+	Route                   string
+	Client, Visitor, Source uint32
+	Share                   uint16
+
+	Selected bool // false = the call has no sample
 
 	Pinned, Empty, RedirectLoop, ForeignAsset, Trial bool
+	Missing, GraphQLErrors, PageWithoutSticky        bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -57,5 +60,6 @@ func (s Sample) proto() *donav1.CallSample {
 	return &donav1.CallSample{
 		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, routename.MaxLen),
 		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
+		Missing: s.Missing, GraphqlErrors: s.GraphQLErrors, Visitor: s.Visitor, Source: s.Source, PageWithoutSticky: s.PageWithoutSticky,
 	}
 }

@@ -92,6 +92,9 @@ func (s *Server) forwardedClient(r *http.Request) (client string) {
 	return client
 }
 
+// ForwardedClient gives the ingress the client's address for the requests that it samples.
+func (w *response) ForwardedClient() string { return w.server.forwardedClient(w.request) }
+
 // newRequestID returns 32 random hexadecimal digits. They are not a secret.
 func newRequestID() string {
 	var id [16]byte

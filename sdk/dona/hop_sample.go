@@ -1,0 +1,117 @@
+package dona
+
+import (
+	"cmp"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
+	"github.com/dodona-project/dodona/sdk/dona/internal/report"
+)
+
+// selectGraphQL decides before a GraphQL request is sent whether it is sampled, because its
+// response must then be readable.
+func (a *attempt) selectGraphQL() {
+	if a.pick.assigned.purpose == notSampled || a.method != "" || !graphql.IsRequest(a.req) {
+		return
+	}
+	if !a.hop.service.sampler.selects() {
+		a.pick.assigned.purpose = notSampled
+		return
+	}
+	a.graphQL = new(graphql.Response)
+	graphql.PreferGzip(a.out.Header)
+}
+
+// sample returns the details of an HTTP exchange, or the zero Sample unless it is selected.
+// complete means that the whole body was read.
+func (a *attempt) sample(complete bool) (s report.Sample) {
+	if a.graphQL != nil {
+		s = a.pick.assigned.sample("")
+	} else {
+		s = a.pick.sample(a.call.Route)
+	}
+	if !s.Selected {
+		return s
+	}
+	s.Source = a.hop.source(a.req)
+	if a.method != "" {
+		return s
+	}
+	s.Route = routename.Of(a.req.Method, a.req.URL.Path)
+	if a.resp != nil {
+		a.describeResponse(&s, complete)
+	}
+	return s
+}
+
+func (a *attempt) describeResponse(s *report.Sample, complete bool) {
+	h, req, status := a.hop, a.req, a.resp.StatusCode
+	kind := kindOf(req)
+	switch {
+	case kind.missing(a.resp):
+		s.Missing = status == http.StatusOK
+		s.ForeignAsset = h.service.isPageFile(req, kind) && !a.ownsMiss()
+	case status == http.StatusNotFound:
+		s.ForeignAsset = h.service.isPageFile(req, kind)
+	case status == http.StatusOK:
+		expectsBody := req.Method != http.MethodHead && req.Method != http.MethodOptions
+		s.Empty = complete && expectsBody && !a.received.Load()
+		s.GraphQLErrors = a.graphQL != nil && a.graphQL.HasErrors()
+		loadsPage := kind.page && isHTML(a.resp)
+		s.PageWithoutSticky = loadsPage && h.visit == nil && h.anonymous()
+	case status/100 == 3 && safeMethod(req.Method):
+		s.RedirectLoop = redirectsToItself(&a.out, a.resp.Header.Get("Location"))
+	}
+}
+
+// redirectsToItself ignores the query, to which a login page usually adds the previous URL.
+func redirectsToItself(req *http.Request, location string) bool {
+	base := url.URL{Host: req.Host, Path: req.URL.Path}
+	target, err := base.Parse(location)
+	return err == nil && location != "" && target.Path == base.Path && strings.EqualFold(target.Host, base.Host)
+}
+
+// anonymous reports whether an outside client's request brought no unit of its own.
+func (h *hop) anonymous() bool {
+	if v := h.visit; v != nil {
+		return v.issued && h.request.Unit == v.unit
+	}
+	return h.inbound != nil && h.request.Unit == ""
+}
+
+// forwardedClient is the ResponseWriter of dona proxy, which knows the proxies that it trusts.
+type forwardedClient interface {
+	// ForwardedClient returns the address from which they received the request, or "".
+	ForwardedClient() string
+}
+
+// source returns CallSample.source.
+func (h *hop) source(req *http.Request) uint32 {
+	if !h.anonymous() {
+		return 0
+	}
+	return keyedHash(h.service.current.Load().monitoring.key, h.clientNetwork(req))
+}
+
+// clientNetwork returns an outside client's IPv4 address, or the /64 of its IPv6 address, because
+// one client can use all of those. The result is empty if the address is invalid.
+func (h *hop) clientNetwork(req *http.Request) string {
+	address := req.RemoteAddr
+	if w, ok := h.inbound.(forwardedClient); ok {
+		address = cmp.Or(w.ForwardedClient(), address)
+	}
+	addr, err := netip.ParseAddr(address)
+	if err != nil {
+		withPort, err := netip.ParseAddrPort(address)
+		if err != nil {
+			return ""
+		}
+		addr = withPort.Addr()
+	}
+	addr = addr.Unmap()
+	return netip.PrefixFrom(addr, min(addr.BitLen(), 64)).Masked().String()
+}
