@@ -72,7 +72,10 @@ func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 func redirectsToItself(req *http.Request, location string) bool {
 	base := url.URL{Host: req.Host, Path: req.URL.Path}
 	target, err := base.Parse(location)
-	return err == nil && location != "" && target.Path == base.Path && strings.EqualFold(target.Host, base.Host)
+	if err != nil || location == "" {
+		return false
+	}
+	return target.Path == base.Path && strings.EqualFold(target.Host, base.Host)
 }
 
 // anonymous reports whether an outside client's request brought no unit of its own.
