@@ -19,9 +19,11 @@ type history struct {
 type reached [None]int
 
 // find returns nil if the symptom did not occur.
-func find(c *donav1.Cohort, s Symptom) *donav1.SymptomCount {
+func find(c *donav1.Cohort, s Symptom) *donav1.SymptomCount { return findNamed(c, s.String()) }
+
+func findNamed(c *donav1.Cohort, symptom string) *donav1.SymptomCount {
 	for _, count := range c.GetSymptoms() {
-		if count.GetSymptom() == s.String() {
+		if count.GetSymptom() == symptom {
 			return count
 		}
 	}

@@ -1,9 +1,9 @@
 package comparison
 
 import (
+	"cmp"
 	"fmt"
-	"math"
-	"strings"
+	"slices"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -15,53 +15,147 @@ func excess(t *donav1.ComparedTraffic, s Symptom) float64 {
 	return float64(find(t.GetCanary(), s).GetRequests()) - stableRate*float64(t.GetCanary().GetRequests())
 }
 
-// locate moves a finding to the route that explains most of it, or from a route to the whole
-// service if nearly all other requests have the symptom too.
-func (f finding) locate(c *donav1.Comparison) finding {
-	if f.traffic == c.GetUnidentified() {
-		return f
-	}
-	all, s := c.GetAll(), f.symptom
-	for _, route := range c.GetRoutes() {
-		if f.traffic.GetRoute() == "" && excess(route, s) > 0.7*max(excess(all, s), excess(f.traffic, s), 1) && !Covers(c.GetAccepted(), difference(s, route.GetRoute())) {
-			f.traffic = route
+// worstRoute returns the route with the largest excess of a symptom, or nil.
+func worstRoute(c *donav1.Comparison, s Symptom) (worst *donav1.ComparedTraffic) {
+	most := 1.0
+	for _, route := range slices.Concat(c.GetRoutes(), c.GetRejectedRoutes()) {
+		if n := excess(route, s); n > most && !Covers(c.GetAccepted(), difference(s, route.GetRoute())) {
+			worst, most = route, n
 		}
 	}
-	if own := f.traffic.GetCanary(); f.traffic.GetRoute() != "" {
+	return worst
+}
+
+// locate returns the route that explains most of a finding, or the whole service if nearly all
+// requests outside the route have the symptom too.
+func (f finding) locate(c *donav1.Comparison) *donav1.ComparedTraffic {
+	all, s, located := c.GetAll(), f.symptom, f.traffic
+	if located == c.GetUnidentified() || f.kind == afterMoves {
+		return located
+	}
+	route := worstRoute(c, s)
+	if located.GetRoute() == "" && excess(route, s) > 0.7*max(excess(all, s), excess(located, s), 1) {
+		located = route
+	}
+	if own := located.GetCanary(); located.GetRoute() != "" {
 		others := float64(all.GetCanary().GetRequests()) - float64(own.GetRequests())
 		if float64(find(all.GetCanary(), s).GetRequests())-float64(find(own, s).GetRequests()) > nearlyAll*others {
-			f.traffic = all
+			return all
 		}
 	}
-	return f
+	return located
+}
+
+// counts are the numbers in a reason.
+type counts struct {
+	unit                   string
+	canaryAffected, canary uint64
+	stableAffected, stable uint64
+}
+
+const visitorsUnit = "visitors"
+
+func visitorCounts(t *donav1.ComparedTraffic, s Symptom) counts {
+	n := counts{unit: visitorsUnit}
+	n.canaryAffected, n.canary = Visitors(t, true, s.String())
+	n.stableAffected, n.stable = Visitors(t, false, s.String())
+	return n
+}
+
+func requestCounts(t *donav1.ComparedTraffic, s Symptom) counts {
+	canary, stable := t.GetCanary(), t.GetStable()
+	return counts{"requests", find(canary, s).GetRequests(), canary.GetRequests(), find(stable, s).GetRequests(), stable.GetRequests()}
+}
+
+// showDifference reports whether a reader can see from the counts that the canary is worse.
+func (n counts) showDifference() bool {
+	if n.canaryAffected == 0 || n.stable == 0 {
+		return false
+	}
+	return matters(float64(n.canaryAffected)/float64(n.canary), float64(n.stableAffected)/float64(n.stable), 0)
 }
 
 // describe returns a sentence such as "GET /cart returned 404 for 14 of 15 visitors on v2, and
-// 0 of 212 on v1".
-func (f finding) describe(canaryName, stableName string) string {
-	canary, stable := f.traffic.GetCanary(), f.traffic.GetStable()
-	own, theirs := find(canary, f.symptom), find(stable, f.symptom)
-	subject, clients := f.traffic.GetRoute(), "requests"
-	if subject == "" {
-		subject = "the service"
+// 0 of 212 on v1", and the traffic that its numbers come from.
+//
+// It uses the first counts that show the difference. Those of visitors do not if all of them
+// have the symptom now and then, and no totals do if the rate changed along with the canary's
+// share. The rates that were tested always do.
+func (f finding) describe(c *donav1.Comparison, canaryName, stableName string) (string, *donav1.ComparedTraffic) {
+	for _, t := range []*donav1.ComparedTraffic{f.subject(), f.traffic} {
+		for _, n := range []counts{visitorCounts(t, f.symptom), requestCounts(t, f.symptom)} {
+			if !n.showDifference() {
+				continue
+			}
+			text := fmt.Sprintf("%s for %d of %d %s on %s, and %d of %d on %s", statement(t, f.symptom),
+				n.canaryAffected, n.canary, n.unit, canaryName, n.stableAffected, n.stable, stableName)
+			return text + f.magnitude(t, n) + f.example(c, t), t
+		}
 	}
-	if canary.GetStickyClients() > 0 {
-		clients = "visitors"
+	return f.describeWithoutCounts(c, canaryName, stableName) + f.example(c, f.traffic), f.traffic
+}
+
+func (f finding) describeWithoutCounts(c *donav1.Comparison, canaryName, stableName string) string {
+	t := f.traffic
+	what := statement(t, f.symptom)
+	switch n := requestCounts(t, f.symptom); {
+	case f.kind == higherMedian:
+		return fmt.Sprintf("%s on %s%s", what, canaryName, latencies(t))
+	case f.kind == fewNormalResponses:
+		canary, ofCanary := normalResponses(t.GetCanary(), c.GetAccepted())
+		stable, ofStable := normalResponses(t.GetStable(), c.GetAccepted())
+		return fmt.Sprintf("the service responded normally to %.0f of %.0f requests on %s, and %.0f of %.0f on %s", canary, ofCanary, canaryName, stable, ofStable, stableName)
+	case n.stable == 0:
+		return fmt.Sprintf("%s for %d of %d requests on %s, and %s had no requests", what, n.canaryAffected, n.canary, canaryName, stableName)
 	}
-	affected := func(count *donav1.SymptomCount) uint64 {
-		return atLevel(count.GetClients(), 0) + atLevel(count.GetEarlierClients(), 0)
+	return fmt.Sprintf("%s for %.1f%% of an average client's requests on %s, and %.1f%% on %s", what, 100*f.canaryRate, canaryName, 100*f.stableRate, stableName)
+}
+
+// describeMoves describes a finding of lostSessions.
+func (f finding) describeMoves(canaryName, stableName string) string {
+	moved, stayed := fmt.Sprintf("%.1f%% of", 100*f.canaryRate), fmt.Sprintf("%.1f%%", 100*f.stableRate)
+	if n := requestCounts(f.traffic, f.symptom); n.showDifference() {
+		moved, stayed = fmt.Sprintf("%d of %d", n.canaryAffected, n.canary), fmt.Sprintf("%d of %d", n.stableAffected, n.stable)
 	}
-	text := fmt.Sprintf("%s %s for %d of %d %s on %s, and %d of %d on %s", subject, predicate(f.symptom, own.GetCode()),
-		affected(own), canary.GetClients(), clients, canaryName, affected(theirs), stable.GetClients(), stableName)
+	return fmt.Sprintf("%s for %s first requests after a visitor moved between %s and %s, and %s after a visitor stayed; the versions may reject each other's sessions",
+		statement(f.traffic, f.symptom), moved, stableName, canaryName, stayed)
+}
+
+// magnitude adds how slow the canary was, or how often a visitor had a symptom that stable has too.
+func (f finding) magnitude(t *donav1.ComparedTraffic, n counts) string {
+	canary, stable := meanRate(t.GetCanary(), f.symptom), meanRate(t.GetStable(), f.symptom)
 	switch {
-	case f.symptom == Slow && canary.GetP50Us() >= 2*stable.GetP50Us() && stable.GetP50Us() > 0:
-		text += fmt.Sprintf(" (median %s against %s)", duration(canary.GetP50Us()), duration(stable.GetP50Us()))
-	case f.symptom == Slow && canary.GetP90Us() > 0:
-		text += fmt.Sprintf(" (p90 %s against %s)", duration(canary.GetP90Us()), duration(stable.GetP90Us()))
-	case canary.GetStickyClients() > 0 && affected(theirs) > 0:
-		text += fmt.Sprintf(" (on average in %.1f%% of a visitor's requests, against %.1f%%)", 100*meanRate(canary, f.symptom), 100*meanRate(stable, f.symptom))
+	case f.symptom == Slow:
+		return latencies(t)
+	case n.unit == visitorsUnit && n.stableAffected > 0 && matters(canary, stable, symptoms[f.symptom].margin):
+		return fmt.Sprintf(" (on average in %.1f%% of a visitor's requests, against %.1f%%)", 100*canary, 100*stable)
 	}
-	return text
+	return ""
+}
+
+func latencies(t *donav1.ComparedTraffic) string {
+	canary, stable := t.GetCanary(), t.GetStable()
+	switch {
+	case slowAt(t, (*donav1.Cohort).GetP50Us):
+		return fmt.Sprintf(" (median %s against %s)", duration(canary.GetP50Us()), duration(stable.GetP50Us()))
+	case slowAt(t, (*donav1.Cohort).GetP90Us):
+		return fmt.Sprintf(" (p90 %s against %s)", duration(canary.GetP90Us()), duration(stable.GetP90Us()))
+	}
+	return ""
+}
+
+// example names a route for a reason that is about the whole service.
+func (f finding) example(c *donav1.Comparison, described *donav1.ComparedTraffic) string {
+	route := worstRoute(c, f.symptom)
+	if route == nil || described.GetRoute() != "" || described == c.GetUnidentified() {
+		return ""
+	}
+	return "; most affected route: " + route.GetRoute()
+}
+
+// statement is the beginning of a reason, such as "GET /cart returned 404".
+func statement(t *donav1.ComparedTraffic, s Symptom) string {
+	return cmp.Or(t.GetRoute(), "the service") + " " + predicate(s, find(t.GetCanary(), s).GetCode())
 }
 
 func predicate(s Symptom, code string) string {
@@ -70,6 +164,10 @@ func predicate(s Symptom, code string) string {
 		return "was slow"
 	case s == Empty:
 		return "returned an empty response"
+	case s == GraphQLError:
+		return "returned GraphQL errors"
+	case s == NotFound && code == "200":
+		return "returned HTML instead of a script or style sheet"
 	case s == RedirectLoop:
 		return "redirected to itself"
 	case s == Redirect:
@@ -86,46 +184,4 @@ func predicate(s Symptom, code string) string {
 
 func duration(us uint64) time.Duration {
 	return max(time.Duration(us)*time.Microsecond, time.Millisecond).Round(time.Millisecond)
-}
-
-// describeCoverage states how much was measured, and what could have been missed.
-func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) string {
-	if a.Compared == 0 {
-		return "no requests were compared with " + stableName
-	}
-	text := fmt.Sprintf("no worse than %s in %d requests", stableName, a.Compared)
-	background := max(meanRate(c.GetAll().GetStable(), Failure), meanRate(c.GetUnidentified().GetStable(), Failure))
-	missed := detectable(a.Compared, background)
-	if c.GetAll().GetCanary().GetRequests() == 0 {
-		missed = max(missed, 100*unidentifiedMargin)
-	}
-	var visitors string
-	if a.Sticky {
-		text += fmt.Sprintf(" from %d visitors", a.ComparedClients)
-		visitors = fmt.Sprintf(", or for up to %.0f%% of visitors,", detectable(a.ComparedClients, background))
-	}
-	text += fmt.Sprintf("; failures in up to %.0f%% of requests%s could have been missed", missed, visitors)
-	var unmeasured []string
-	if c.GetAll().GetStable().GetP50Us()+c.GetUnidentified().GetStable().GetP50Us() == 0 {
-		unmeasured = append(unmeasured, "latency")
-	}
-	if n := c.GetUnidentified().GetCanary().GetRequests(); n > 0 {
-		unmeasured = append(unmeasured, fmt.Sprintf("clients, routes and empty responses of %d requests from older callers or xDS clients (which also report no status)", n))
-	}
-	if len(unmeasured) > 0 {
-		text += "; not measured: " + strings.Join(unmeasured, ", ")
-	}
-	if len(c.GetAccepted()) > 0 {
-		text += "; not compared: " + strings.Join(c.GetAccepted(), ", ")
-	}
-	return text
-}
-
-// detectable estimates the smallest additional failure rate, in percent, that n observations
-// at an even split usually prove. Each failure that only the canary has doubles the evidence,
-// and the noise of background failures must be exceeded by several standard deviations.
-func detectable(n uint64, background float64) float64 {
-	size := float64(max(n, 1))
-	failures := 1.5*math.Log2(serviceEvidence) + 5*math.Sqrt(2*background*size)
-	return math.Ceil(100 * min(1, max(failures/size, (minRatio-1)*background)))
 }

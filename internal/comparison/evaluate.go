@@ -1,6 +1,7 @@
 package comparison
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 
@@ -49,10 +50,15 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		return reply, nil
 	}
 	a, f := assess(c, req.GetStepPercent(), req.GetStableVariant())
-	reply.Detail = a.Coverage
-	basis := &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
-	if f.concern != NoConcern {
-		reply.Detail, basis = f.describe(req.GetCanaryVariant(), req.GetStableVariant()), f.traffic
+	var basis *donav1.ComparedTraffic
+	switch {
+	case f.concern == NoConcern:
+		reply.Detail = describeCoverage(c, a, req.GetStableVariant())
+		basis = &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
+	case f.kind == afterMoves:
+		reply.Detail, basis = f.describeMoves(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAfterStable()
+	default:
+		reply.Detail, basis = f.describe(c, req.GetCanaryVariant(), req.GetStableVariant())
 	}
 	switch {
 	case f.concern == Proven:
@@ -64,7 +70,11 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	if reply.Evidence, err = (protojson.MarshalOptions{UseProtoNames: true}).Marshal(basis); err != nil {
 		return nil, err
 	}
-	reply.State, err = json.Marshal(a)
+	var state bytes.Buffer
+	encoder := json.NewEncoder(&state)
+	encoder.SetEscapeHTML(false) // or a route such as /a&b&c could exceed the state's limit
+	err = encoder.Encode(a)
+	reply.State = bytes.TrimSpace(state.Bytes())
 	return reply, err
 }
 
@@ -80,7 +90,7 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	}
 	a, f := Measure(c, stableName), worstFinding(c)
 	if f.concern != NoConcern {
-		f = f.locate(c)
+		f.located = f.locate(c)
 	}
 	if f.concern != Proven && stepPercent == 100 {
 		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {
@@ -88,7 +98,7 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		}
 	}
 	if f.concern != NoConcern {
-		a.Concern, a.Difference, a.Recurring = f.concern, difference(f.symptom, f.traffic.GetRoute()), f.recurs()
+		a.Concern, a.Difference, a.Recurring = f.concern, difference(f.symptom, f.subject().GetRoute()), f.recurs()
 	}
 	return a, f
 }
@@ -98,7 +108,7 @@ func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 	for _, t := range []*donav1.ComparedTraffic{c.GetAll(), c.GetUnidentified()} {
 		a.Requests += requestsOf(t)
 		a.Clients += t.GetCanary().GetClients() + t.GetStable().GetClients()
-		a.Sticky = a.Sticky || t.GetCanary().GetStickyClients()+t.GetStable().GetStickyClients() > 0
+		a.Sticky = a.Sticky || hasUnits(t)
 		var clients uint64
 		for _, p := range controlled(t) {
 			// If the busy clients are all on the canary, most of its requests have no counterpart.

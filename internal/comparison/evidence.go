@@ -96,6 +96,10 @@ func average(periods []*donav1.ComparedPeriod, of func(*donav1.Cohort) float64) 
 	return canary / total, stable / total
 }
 
+func meanRates(periods []*donav1.ComparedPeriod, s Symptom) (canary, stable float64) {
+	return average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
+}
+
 // rates returns the rate of a symptom on the canary, and the rate to compare it with. That
 // includes the errors that the canary repairs: a fix can turn a 500 into a 404, and a rejected
 // login into a redirect.
@@ -104,7 +108,7 @@ func rates(periods []*donav1.ComparedPeriod, s Symptom) (canary, baseline float6
 	if s == Redirect {
 		worse = Redirect
 	}
-	canary, baseline = average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
+	canary, baseline = meanRates(periods, s)
 	// Repaired failures count twice. They raise every other symptom, which the test takes for
 	// evidence, so only the margin separates a hotfix from noise.
 	return canary, baseline + repaired(periods, worse) + repaired(periods, min(s, Failure+1))

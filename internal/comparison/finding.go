@@ -1,6 +1,7 @@
 package comparison
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -54,11 +55,29 @@ const (
 
 // finding is the result of testing one symptom in one part of the traffic.
 type finding struct {
-	traffic  *donav1.ComparedTraffic
+	kind     findingKind
+	traffic  *donav1.ComparedTraffic // what was tested
 	symptom  Symptom
 	concern  Concern
 	evidence float64 // log of the fraction of the required evidence
+	// The rates that were compared, in which every client has the same weight.
+	canaryRate, stableRate float64
+
+	located *donav1.ComparedTraffic // where the fault lies, if not in traffic; see locate
 }
+
+// findingKind identifies the test behind a finding.
+type findingKind int
+
+const (
+	higherRate findingKind = iota
+	higherMedian
+	fewNormalResponses
+	afterMoves // the traffic's Canary is the visitors who changed variant, and Stable the others
+)
+
+// subject is the traffic that the finding's difference names.
+func (f finding) subject() *donav1.ComparedTraffic { return cmp.Or(f.located, f.traffic) }
 
 // controlled returns the periods in which both variants had clients.
 func controlled(t *donav1.ComparedTraffic) []*donav1.ComparedPeriod {
@@ -85,6 +104,9 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 			worst = f
 		}
 	}
+	if f := lostSessions(c); f.concern >= max(worst.concern, Possible) && worst.concern != Proven {
+		return f
+	}
 	return worst
 }
 
@@ -95,7 +117,7 @@ func slowOverall(c *donav1.Comparison) finding {
 	if c.GetCold() || Covers(c.GetAccepted(), Slow.String()) || !slowAt(all, (*donav1.Cohort).GetP50Us) {
 		return finding{}
 	}
-	return finding{traffic: all, symptom: Slow, concern: Possible}
+	return finding{kind: higherMedian, traffic: all, symptom: Slow, concern: Possible}
 }
 
 // rarelyNormal suspects a canary that has given hardly any normal response, unlike stable. Its
@@ -107,7 +129,7 @@ func rarelyNormal(c *donav1.Comparison) finding {
 	if ofCanary < minResponses || stable < minAffected || canary/ofCanary > (1-nearlyAll)*stable/ofStable {
 		return finding{}
 	}
-	f := finding{traffic: all, concern: Widespread}
+	f := finding{kind: fewNormalResponses, traffic: all, concern: Widespread}
 	most := math.Inf(-1)
 	for s := NotFound; s < Slow; s++ {
 		if n := excess(all, s); n > most && !Covers(c.GetAccepted(), s.String()) {
@@ -153,6 +175,7 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding
 		return finding{}
 	}
 	f := finding{traffic: t, symptom: s, evidence: clientEvidence(periods, s) - math.Log(required)}
+	f.canaryRate, f.stableRate = meanRates(periods, s)
 	suspect := affectsMostClients(periods, s) && requestEvidence(periods, s) >= math.Log(suspectFraction*required)
 	affected := find(t.GetCanary(), s)
 	// A canary that has just started may be slow and have a few errors.
@@ -174,10 +197,11 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding
 	return f
 }
 
-// recurs reports whether the same clients have the symptom again and again.
+// recurs reports whether the same clients have the symptom again and again, or would have it
+// again after a new draw.
 func (f finding) recurs() bool {
-	affected := find(f.traffic.GetCanary(), f.symptom)
-	return affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
+	affected := find(f.subject().GetCanary(), f.symptom)
+	return f.kind == afterMoves || affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
 }
 
 func matters(canary, baseline, margin float64) bool {
@@ -222,7 +246,10 @@ func withoutControl(c *donav1.Comparison) finding {
 	for _, p := range c.GetRecent().GetPeriods() {
 		for s := range None {
 			if p.GetBasisPoints() == FullShare && !Covers(c.GetAccepted(), s.String()) && worseThanEarlier(p, earlier, s) {
-				return finding{traffic: &donav1.ComparedTraffic{Canary: c.GetRecent().GetCanary(), Stable: earlier.GetStable()}, symptom: s, concern: Likely}
+				return finding{
+					traffic: &donav1.ComparedTraffic{Canary: c.GetRecent().GetCanary(), Stable: earlier.GetStable()}, symptom: s, concern: Likely,
+					canaryRate: meanRate(p.GetCanary(), s), stableRate: meanRate(earlier.GetStable(), s),
+				}
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package comparison
 
 import (
 	"cmp"
-	"hash/fnv"
 	"slices"
 	"time"
 
@@ -18,8 +17,6 @@ const (
 	recentRows  = 256
 	routeRows   = 96
 	maxPeriods  = 64
-	// The busiest routes keep their place. As many other routes compete for one.
-	busiestRoutes = 32
 )
 
 const (
@@ -31,12 +28,6 @@ const (
 	recentTime     = time.Minute
 	recentRequests = 200
 	minRecentTime  = 10 * time.Second
-
-	// A route's popularity grows by clientPopularity for each client, and by 1 for a request
-	// without a unit. Its name is stored only from namedPopularity on, because a path that few
-	// clients use may be private.
-	clientPopularity = 4
-	namedPopularity  = 5 * clientPopularity
 )
 
 // Call is one reported outcome.
@@ -98,8 +89,10 @@ func (r Recorder) Add(calls []Call, now time.Time) {
 		}
 		r.add(r.All, serviceRows, call)
 		r.add(r.Recent, recentRows, call)
+		r.trackAssignment(call)
 	}
-	slices.SortStableFunc(r.Routes, func(a, b *statev1.TrafficState) int { return cmp.Compare(b.Popularity, a.Popularity) })
+	sortByPopularity(r.Routes)
+	sortByPopularity(r.RejectedRoutes)
 }
 
 // advance ends the cold start and restarts the recent traffic when they are due.
@@ -132,43 +125,6 @@ func markSlow(call Call, route, service *statev1.TrafficState) Call {
 	return call
 }
 
-// route returns the state of a call's route, or nil if it is not tracked. A 4xx response
-// never adds a route, so most scanners do not even compete for a place.
-func (r Recorder) route(call Call) *statev1.TrafficState {
-	if call.Route == "" {
-		return nil
-	}
-	h := fnv.New64a()
-	h.Write([]byte(call.Route))
-	hash := h.Sum64()
-	if i := slices.IndexFunc(r.Routes, func(t *statev1.TrafficState) bool { return t.RouteHash == hash }); i >= 0 {
-		return r.Routes[i]
-	}
-	if call.Symptom == NotFound || call.Symptom == ClientError || call.Symptom == Denied {
-		return nil
-	}
-	route := newTraffic()
-	if route.RouteHash = hash; len(r.Routes) < 2*busiestRoutes {
-		r.Routes = append(r.Routes, route)
-		return route
-	}
-	oldest := slices.MinFunc(r.Routes[busiestRoutes:], func(a, b *statev1.TrafficState) int { return cmp.Compare(a.LastUsed, b.LastUsed) })
-	r.Routes[slices.Index(r.Routes, oldest)] = route
-	return route
-}
-
-func (r Recorder) notePopularity(route *statev1.TrafficState, call Call) {
-	route.LastUsed = requestsOf(r.All.Counts)
-	if call.Client == 0 {
-		route.Popularity++
-	} else if !tracksClient(route, call.Client) {
-		route.Popularity += clientPopularity
-	}
-	if route.Popularity >= namedPopularity {
-		route.Counts.Route = call.Route
-	}
-}
-
 func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 	counts := t.Counts
 	period := slices.IndexFunc(counts.Periods, func(p *donav1.ComparedPeriod) bool { return p.BasisPoints == call.Share && p.Cold != r.Warm })
@@ -184,6 +140,7 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 	if call.Pinned {
 		return // it is part of its client's history, but no evidence that the variant serves
 	}
+	trackVisitor(t, maxRows, call)
 	total := side(counts, call.Canary)
 	for _, cohort := range []*donav1.Cohort{total, side(counts.Periods[period], call.Canary)} {
 		h := history{requests: 1}
@@ -222,12 +179,22 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 			c.Routes = append(c.Routes, summarize(route))
 		}
 	}
+	for _, route := range r.RejectedRoutes {
+		// Scanners request the same paths from both variants.
+		if counts := route.Counts; counts.Route != "" && counts.Canary.Requests > 2*counts.Stable.Requests {
+			c.RejectedRoutes = append(c.RejectedRoutes, summarize(route))
+		}
+	}
+	c.AfterStable, c.AfterCanary = proto.CloneOf(r.AfterStable.GetCounts()), proto.CloneOf(r.AfterCanary.GetCounts())
 	return c
 }
 
 func summarize(t *statev1.TrafficState) *donav1.ComparedTraffic {
 	counts := proto.CloneOf(t.Counts)
 	countClients(counts, t.Clients, t.GraphqlErrors)
+	if hasAllVisitors(t) && hasUnits(counts) {
+		countVisitors(counts, t.Visitors)
+	}
 	setLatency(counts.Canary, t.CanaryLatency)
 	setLatency(counts.Stable, t.StableLatency)
 	return counts

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -80,8 +81,12 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	}
 	compareRows(traffic, "All routes", all)
 	compareRows(traffic, "xDS and older callers", d.GetComparison().GetUnidentified())
-	for _, route := range d.GetComparison().GetRoutes() {
+	for _, route := range slices.Concat(d.GetComparison().GetRoutes(), d.GetComparison().GetRejectedRoutes()) {
 		compareRows(traffic, quote(route.GetRoute()), route)
+	}
+	if c := d.GetComparison(); lostSessions(c.GetAfterCanary().GetStable()) {
+		compareRows(traffic, "First request after stable", c.GetAfterStable())
+		compareRows(traffic, "First request after canary", c.GetAfterCanary())
 	}
 	if len(traffic.rows) == 1 {
 		r.fact("Traffic", "no requests were recorded")
@@ -93,6 +98,13 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	}
 	r.tables = slices.DeleteFunc([]*table{traffic, checks}, func(t *table) bool { return len(t.rows) == 1 })
 	return r
+}
+
+// lostSessions reports whether any of the visitors was rejected or redirected.
+func lostSessions(c *donav1.Cohort) bool {
+	return slices.ContainsFunc(c.GetSymptoms(), func(s *donav1.SymptomCount) bool {
+		return s.GetSymptom() == comparison.Denied.String() || s.GetSymptom() == comparison.Redirect.String()
+	})
 }
 
 func (r *report) fact(name, text string) {
@@ -123,11 +135,13 @@ func compareRows(t *table, label string, traffic *donav1.ComparedTraffic) {
 		return
 	}
 	t.add(label, "requests", fmt.Sprint(stable.GetRequests()), fmt.Sprint(canary.GetRequests()))
+	_, stableVisitors := comparison.Visitors(traffic, false, "")
+	_, canaryVisitors := comparison.Visitors(traffic, true, "")
 	// A client that keeps no cookies gets a new unit with every request.
-	sticky := stable.GetStickyClients()+canary.GetStickyClients() > 0 &&
-		stable.GetClients()+canary.GetClients() < stable.GetRequests()+canary.GetRequests()
+	visitors := stableVisitors + canaryVisitors
+	sticky := visitors > 0 && visitors < stable.GetRequests()+canary.GetRequests()
 	if sticky {
-		t.add("", "visitors", fmt.Sprint(stable.GetClients()), fmt.Sprint(canary.GetClients()))
+		t.add("", "visitors", fmt.Sprint(stableVisitors), fmt.Sprint(canaryVisitors))
 	}
 	if stable.GetP50Us()+canary.GetP50Us() > 0 {
 		t.add("", "latency p50 / p90", cohortLatency(stable), cohortLatency(canary))
@@ -136,7 +150,7 @@ func compareRows(t *table, label string, traffic *donav1.ComparedTraffic) {
 	for _, s := range slices.Concat(canary.GetSymptoms(), stable.GetSymptoms()) {
 		if name := s.GetSymptom(); !listed[name] {
 			listed[name] = true
-			t.add("", Clean(name), symptomShare(stable, name, sticky), symptomShare(canary, name, sticky))
+			t.add("", Clean(name), symptomShare(traffic, false, name, sticky), symptomShare(traffic, true, name, sticky))
 		}
 	}
 }
@@ -148,14 +162,18 @@ func cohortLatency(c *donav1.Cohort) string {
 	return fmt.Sprintf("%.1f / %.1f ms", float64(c.GetP50Us())/1000, float64(c.GetP90Us())/1000)
 }
 
-func symptomShare(c *donav1.Cohort, symptom string, sticky bool) string {
+func symptomShare(traffic *donav1.ComparedTraffic, canary bool, symptom string, sticky bool) string {
+	c := traffic.GetStable()
+	if canary {
+		c = traffic.GetCanary()
+	}
 	for _, s := range c.GetSymptoms() {
 		if s.GetSymptom() != symptom || s.GetRequests() == 0 {
 			continue
 		}
 		text := fmt.Sprintf("%d (%.3g%%)", s.GetRequests(), 100*float64(s.GetRequests())/float64(c.GetRequests()))
-		if sticky && len(s.GetClients()) > 0 {
-			text += ", " + count(int(s.GetClients()[0]), "visitor")
+		if affected, _ := comparison.Visitors(traffic, canary, symptom); sticky && affected > 0 {
+			text += ", " + count(int(affected), "visitor")
 		}
 		return text
 	}

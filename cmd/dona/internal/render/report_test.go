@@ -66,3 +66,15 @@ func TestLineOfTheCompareGate(t *testing.T) {
 	st.State, st.Reason, check.Verdict = donav1.RolloutStatus_STATE_ROLLED_BACK, found, donav1.Verdict_VERDICT_BREACH
 	expect(found, 1)
 }
+
+func TestReportCountsEachVisitorOnce(t *testing.T) {
+	missing := &donav1.SymptomCount{Symptom: "not-found", Requests: 50, Clients: []uint64{16}, Visitors: 7}
+	canary := &donav1.Cohort{Requests: 100, Clients: 23, StickyClients: 23, Visitors: 8, Symptoms: []*donav1.SymptomCount{missing}}
+	d := &donav1.RolloutDetail{Comparison: &donav1.Comparison{
+		RejectedRoutes: []*donav1.ComparedTraffic{{Route: "GET /shop/*.js", Canary: canary}},
+	}}
+	const want = "| `GET /shop/*.js` | requests | 0 | 100 |\n|  | visitors | 0 | 8 |\n|  | not-found | 0 | 50 (50%), 7 visitors |"
+	if got := strings.Join(MarkdownReport(d), "\n"); !strings.Contains(got, want) {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}

@@ -31,7 +31,7 @@ with automatic rollouts queues the variant again. Start its instances again if
 they have exited.
 
 The symptoms are failure, not-found, client-error, denied, redirect-loop, redirect,
-empty and slow. "dona rollout report" lists the routes.
+empty, graphql-error and slow. "dona rollout report" lists the routes.
 
 The difference "migration" declares that the previous version must get no requests
 after the promotion to find out whether it does better.`,

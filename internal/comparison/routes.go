@@ -1,0 +1,80 @@
+package comparison
+
+import (
+	"cmp"
+	"hash/fnv"
+	"slices"
+
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	// The busiest routes keep their place. As many other routes compete for one.
+	busiestRoutes         = 32
+	busiestRejectedRoutes = 16
+
+	// A route's popularity grows by clientPopularity for each client, and by 1 for a request
+	// without a unit. Its name is stored only from namedPopularity on, because a path that few
+	// clients use may be private.
+	clientPopularity = 4
+	namedPopularity  = 5 * clientPopularity
+)
+
+// route returns the state of a call's route, or nil if it has none. Routes that have only had
+// 4xx responses are in a separate list, so that scanners do not displace the real ones.
+func (r Recorder) route(call Call) *statev1.TrafficState {
+	if call.Route == "" {
+		return nil
+	}
+	h := fnv.New64a()
+	h.Write([]byte(call.Route))
+	hash := h.Sum64()
+	matches := func(t *statev1.TrafficState) bool { return t.RouteHash == hash }
+	if i := slices.IndexFunc(r.Routes, matches); i >= 0 {
+		return r.Routes[i]
+	}
+	rejected := call.Symptom == NotFound || call.Symptom == ClientError || call.Symptom == Denied
+	known := slices.IndexFunc(r.RejectedRoutes, matches)
+	if rejected && known >= 0 {
+		return r.RejectedRoutes[known]
+	}
+	route := newTraffic()
+	route.RouteHash = hash
+	if rejected {
+		r.RejectedRoutes = admit(r.RejectedRoutes, busiestRejectedRoutes, route)
+		return route
+	}
+	if known >= 0 {
+		route = r.RejectedRoutes[known]
+		r.RejectedRoutes = slices.Delete(r.RejectedRoutes, known, known+1)
+	}
+	r.Routes = admit(r.Routes, busiestRoutes, route)
+	return route
+}
+
+// admit adds a route to a list. In a full list, it replaces the least recently used route that
+// is not among the busiest.
+func admit(routes []*statev1.TrafficState, busiest int, route *statev1.TrafficState) []*statev1.TrafficState {
+	if len(routes) < 2*busiest {
+		return append(routes, route)
+	}
+	oldest := slices.MinFunc(routes[busiest:], func(a, b *statev1.TrafficState) int { return cmp.Compare(a.LastUsed, b.LastUsed) })
+	routes[slices.Index(routes, oldest)] = route
+	return routes
+}
+
+func (r Recorder) notePopularity(route *statev1.TrafficState, call Call) {
+	route.LastUsed = requestsOf(r.All.Counts)
+	if call.Client == 0 {
+		route.Popularity++
+	} else if !tracksClient(route, call.Client) {
+		route.Popularity += clientPopularity
+	}
+	if route.Popularity >= namedPopularity {
+		route.Counts.Route = call.Route
+	}
+}
+
+func sortByPopularity(routes []*statev1.TrafficState) {
+	slices.SortStableFunc(routes, func(a, b *statev1.TrafficState) int { return cmp.Compare(b.Popularity, a.Popularity) })
+}
