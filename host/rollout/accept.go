@@ -6,6 +6,9 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -14,46 +17,8 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-const (
-	maxDifferences      = 16 // per variant
-	maxAcceptedVariants = 16 // per service; the oldest is forgotten
-)
-
-func acceptedKey(service string) string { return "svc/" + service + "/accepted" }
-
-// acceptedDifferences are those that the compare gate ignores until their variant is promoted.
-type acceptedDifferences []*statev1.VariantDifferences
-
-func loadAccepted(tx store.ReadTx, service string) (acceptedDifferences, error) {
-	var record statev1.AcceptedDifferences
-	err := loadOptional(tx, acceptedKey(service), &record)
-	return record.Variants, err
-}
-
-func (a acceptedDifferences) of(variant string) []string {
-	for _, v := range a {
-		if v.Variant == variant {
-			return v.Differences
-		}
-	}
-	return nil
-}
-
-// saveAccepted replaces the accepted differences of one variant.
-func saveAccepted(tx store.Tx, service, variant string, differences []string) error {
-	all, err := loadAccepted(tx, service)
-	if err != nil {
-		return err
-	}
-	all = slices.DeleteFunc(all, func(v *statev1.VariantDifferences) bool { return v.Variant == variant })
-	if len(differences) > 0 {
-		all = append(all, &statev1.VariantDifferences{Variant: variant, Differences: differences})
-	}
-	if len(all) == 0 {
-		return tx.Delete(acceptedKey(service))
-	}
-	return store.Save(tx, acceptedKey(service), &statev1.AcceptedDifferences{Variants: all[max(0, len(all)-maxAcceptedVariants):]})
-}
+// maxDifferences is how many differences a variant can have accepted.
+const maxDifferences = 16
 
 func checkAccept(req *donav1.ControlRolloutRequest) error {
 	if n := len(req.GetDifferences()); n > maxDifferences {
@@ -67,13 +32,9 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 	return refusal.Check("variant", limits.OptionalName(req.GetVariant()))
 }
 
-func (p Plan) acceptAdvice() string {
-	return fmt.Sprintf("if that is intended, run: dona rollout accept %s --variant %s", p.spec.GetService(), p.Canary)
-}
-
 // differenceOf names what looks worse in a live rollout, or what the compare gate rolled back.
 func differenceOf(r *statev1.Rollout) string {
-	i := planOf(r.GetSpec()).compareGate()
+	i := verdict.PlanOf(r.GetSpec()).ComparisonQuery()
 	if i < 0 || i >= len(r.GetAnalysisState()) {
 		return ""
 	}
@@ -87,11 +48,14 @@ func differenceOf(r *statev1.Rollout) string {
 // accept records deliberate differences of a variant, before, during or after its rollout.
 func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) error {
 	service, r := req.GetService(), &statev1.Rollout{}
-	accepted, err := loadAccepted(tx, service)
-	if err := cmp.Or(err, loadOptional(tx, recordKey(service), r)); err != nil {
+	if err := rollouts.LoadOptional(tx, rollouts.Key(service), r); err != nil {
 		return err
 	}
 	variant := cmp.Or(req.GetVariant(), r.GetSpec().GetCanaryVariant())
+	accepted, err := rollouts.Accepted(tx, service, variant)
+	if err != nil {
+		return err
+	}
 	if variant != r.GetSpec().GetCanaryVariant() {
 		r = nil
 	}
@@ -108,11 +72,11 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	case len(added) == 0:
 		added = []string{found}
 	}
-	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(accepted.of(variant), added))))
+	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(accepted, added))))
 	if len(all) > maxDifferences {
 		return precondition("differences", "would exceed the limit of %d for one variant: accept a symptom for all routes instead", maxDifferences)
 	}
-	if err := saveAccepted(tx, service, variant, all); err != nil {
+	if err := rollouts.SaveAccepted(tx, service, variant, all); err != nil {
 		return err
 	}
 	detail := map[string]string{"id": r.GetId(), "variant": variant, "differences": audit.Value(added), "reason": req.GetReason()}
@@ -120,8 +84,8 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 		return err
 	}
 	switch {
-	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted.of(variant)): // the counts so far include the difference
-		return cmp.Or(tx.Delete(comparisonKey(service, r.GetId())), tx.Delete(runKey(service, planOf(r.GetSpec()).compareGate())))
+	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted): // the counts so far include the difference
+		return cmp.Or(tx.Delete(calls.ComparisonKey(service, r.GetId())), tx.Delete(runKey(service, verdict.PlanOf(r.GetSpec()).ComparisonQuery())))
 	case phase == RolledBack && comparison.Covers(all, found):
 		return c.retryAccepted(tx, actor, service, variant)
 	}
@@ -135,5 +99,5 @@ func (c *Controller) retryAccepted(tx store.Tx, actor, service, variant string) 
 	if err := c.lift(tx, actor, service, variant, "its difference was accepted"); err != nil {
 		return err
 	}
-	return c.retryAfterLift(tx, service, variant)
+	return c.variants.RetryAfterLift(tx, service, variant)
 }

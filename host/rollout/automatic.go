@@ -4,15 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
-	"github.com/dodona-project/dodona/host/internal/domain/rolling"
+	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/backoff"
@@ -23,11 +19,6 @@ import (
 const (
 	startTimeout = 30 * time.Second // for the plugins and the transaction of an automatic start
 	startRetry   = 5 * time.Second
-	// failoverWait is how long a new variant waits for stable to return, before the standby
-	// that serves in its place becomes the stable variant.
-	failoverWait = 10 * time.Second
-	// reconnectTime is how long after a restore a variant that seems new may only be reconnecting.
-	reconnectTime = time.Minute
 )
 
 // reconcileVariants watches promoted variants, retires those that are due, and starts
@@ -39,7 +30,7 @@ func (c *Controller) reconcileVariants(ctx context.Context, services []string, a
 		}
 		var next *donav1.StartRolloutRequest
 		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
-			next, _, err = c.reconcile(tx, service, durability)
+			next, _, err = c.variants.Reconcile(tx, service, durability)
 			return err
 		})
 		if err != nil {
@@ -50,138 +41,19 @@ func (c *Controller) reconcileVariants(ctx context.Context, services []string, a
 	}
 }
 
-// reconcile updates a service's variant history. It returns the automatic rollout that
-// should start now, if any, and since when its canary has been waiting.
-func (c *Controller) reconcile(tx store.Tx, service string, durability store.Durability) (next *donav1.StartRolloutRequest, seenMS int64, err error) {
-	l, err := c.loadLineup(tx, service)
+// watchStandbys returns the service's alarm, if any.
+func (c *Controller) watchStandbys(ctx context.Context, service string) (alarm string) {
+	var rolledBack *statev1.Rollout
+	err := c.updateAsRequired(replication.Optional(ctx), func(tx store.Tx, durability store.Durability) (err error) {
+		alarm, rolledBack, err = c.variants.WatchStandbys(tx, service, durability)
+		return err
+	})
 	if err != nil {
-		return nil, 0, err
+		c.failed(ctx, "standby", service, err)
+	} else if rolledBack != nil {
+		c.took(service, Rollback, rolledBack)
 	}
-	for _, v := range l.Variants {
-		switch {
-		case v.Stage != waiting && v.Stage != retiring:
-		case slices.Contains(l.serving, v.Variant): // as a service's first variant does
-			l.serve(l.serving)
-		case l.quarantined(v.Variant) != nil, v.Stage == waiting && !l.template.GetAuto():
-			l.keep(v.Variant)
-		case v.Stage == waiting && !v.Rolling && !l.restore.Since.IsZero():
-			v.Unordered = v.Reconnected || fromMS(v.SeenMs).Before(l.restore.Since.Add(reconnectTime))
-		}
-	}
-	if err := c.retireDue(tx, l, durability); err != nil {
-		return nil, 0, err
-	}
-	if v := l.newestWaiting(); v != nil {
-		if next, err = c.planAutomatic(tx, l, v); err != nil {
-			return nil, 0, err
-		}
-		seenMS = v.SeenMs
-	}
-	return next, seenMS, c.variants.PutVariantHistory(tx, service, l.VariantHistory)
-}
-
-// newestWaiting skips variants whose endpoints have all shut down normally, unless a controller
-// still expects them. It returns nil if none is left.
-func (l *lineup) newestWaiting() (newest *statev1.VariantRecord) {
-	for _, v := range slices.Backward(l.Variants) {
-		if v.Stage != waiting {
-			continue
-		}
-		switch starting, crash := l.failure(v); {
-		case starting == nil && crash == nil && !v.Rolling && !slices.Contains(l.present, v.Variant):
-			v.Blocker = ""
-		case newest != nil && newest.Unordered:
-			v.Blocker = l.restoreBlocker(newest)
-		case newest != nil:
-			v.Blocker = newest.Variant + " is newer"
-		default:
-			newest = v
-		}
-	}
-	return newest
-}
-
-// restoreBlocker explains why a restore keeps the newest waiting variant from starting. The
-// variants that were released after the backup all seem new, in the order in which they reconnect.
-func (l *lineup) restoreBlocker(newest *statev1.VariantRecord) string {
-	var unordered []string
-	for _, variant := range l.serving {
-		// One that reconnects late may be older than a variant that got the traffic since the restore.
-		if newest.Reconnected && (l.record(variant).GetReconnected() || fromMS(l.rollout.GetCreatedMs()).After(l.restore.Since)) {
-			unordered = append(unordered, variant)
-		}
-	}
-	predates := false // one of them was running before the restore
-	for _, v := range l.Variants {
-		if v.Stage == waiting && v.Unordered && (v == newest || slices.Contains(l.present, v.Variant)) {
-			unordered = append(unordered, v.Variant)
-			predates = predates || v.Reconnected || fromMS(v.SeenMs).Before(l.restore.Since)
-		}
-	}
-	stableDown := slices.ContainsFunc(l.serving, func(variant string) bool { return l.eligible[variant] == 0 })
-	switch {
-	case newest.Unordered && len(unordered) > 1:
-		return line(fmt.Sprintf("the store was restored, so the order of %s is unknown; choose one with dona rollout weights %s VARIANT=100", strings.Join(unordered, ", "), l.service))
-	case l.restore.Held, l.restore.Unconfirmed && predates, l.unconfirmed() && !newest.Rolling && stableDown:
-		return lifecycle.AwaitsConfirmation
-	}
-	return ""
-}
-
-// planAutomatic returns the rollout of a waiting variant, or nil after setting its Blocker.
-func (c *Controller) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRecord) (*donav1.StartRolloutRequest, error) {
-	block := func(format string, args ...any) (*donav1.StartRolloutRequest, error) {
-		v.Blocker = line(fmt.Sprintf(format, args...))
-		return nil, nil
-	}
-	if reason := l.restoreBlocker(v); reason != "" {
-		return block("%s", reason)
-	}
-	if l.unconfirmed() && tx.Now().Sub(l.restore.Since) < catchUpTime {
-		return block("the store was just restored, and instances may still be reconnecting")
-	}
-	if c.o.CheckIdle != nil {
-		if err := c.o.CheckIdle(tx, l.service); refusal.Is(err, refusal.Precondition) {
-			return block("%v", err)
-		} else if err != nil {
-			return nil, err
-		}
-	}
-	update := rolling.Update(l.VariantHistory, v.Variant)
-	req, err := c.withSettings(l.template, update.GetControl().GetSettings())
-	if err != nil {
-		return block("the workload's rollout settings were rejected: %v", err)
-	}
-	if err := mergeCappedSteps(tx, req, update.GetShareLimit()); err != nil {
-		return nil, err
-	}
-	req.Service, req.CanaryVariant, req.Supersede = l.service, v.Variant, l.rollingOut()
-	if v.Rolling { // it cannot grow, so snapshots limit its weight instead
-		req.MinCapacityPercent = new(uint32(0))
-	}
-	r := l.rollout
-	canary, stable, deferred := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant(), r.GetDeferred() != 0
-	switch {
-	case len(l.serving) == 0:
-		return block("a service's first variant serves as soon as it has a healthy endpoint")
-	case !l.rollingOut() && len(l.serving) > 1:
-		return block("traffic is split between %s; give one of them 100%% with dona rollout weights", strings.Join(l.serving, ", "))
-	case l.failedOverTo() != "" && tx.Now().Sub(fromMS(v.SeenMs)) < failoverWait:
-		return block("%s has no eligible endpoint", l.serving[0])
-	case !l.rollingOut():
-		req.StableVariant = cmp.Or(l.failedOverTo(), l.serving[0])
-	case !deferred && !r.GetSpec().GetAuto():
-		return block("an operator started the rollout of %s, which is in progress", canary)
-	case phaseOf(r.GetState()) == Paused && !r.GetAwaitingApproval():
-		return block("an operator paused the rollout of %s; resume or abort it", canary)
-	case !deferred && l.eligible[stable] == 0 && l.eligible[canary] > 0 && l.eligible[v.Variant] == 0:
-		return block("only %s can serve, so its rollout continues until %s has an eligible endpoint", canary, v.Variant)
-	case deferred && (r.GetReinstated() || r.GetKeepSplit()): // stable fails its requests
-		req.StableVariant = canary
-	default:
-		req.StableVariant = stable
-	}
-	return req, nil
+	return alarm
 }
 
 // startInBackground keeps slow plugins from delaying the rollouts that are running.
@@ -197,11 +69,7 @@ func (c *Controller) startInBackground(ctx context.Context, req *donav1.StartRol
 		}
 		if rejected, ok := errors.AsType[*refusal.Error](err); ok {
 			err = c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
-				return c.editVariants(tx, req.Service, func(h history) {
-					if i := h.index(req.CanaryVariant); i >= 0 && h.Variants[i].Stage == waiting {
-						h.Variants[i].Blocker = line(rejected.Error())
-					}
-				})
+				return c.variants.Block(tx, req.Service, req.CanaryVariant, rejected.Error())
 			})
 		}
 		if err != nil {
@@ -224,11 +92,11 @@ func (c *Controller) startAutomatic(ctx context.Context, req *donav1.StartRollou
 	}
 	err = c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error {
 		p.replaced, p.begun = nil, nil
-		next, seenMS, err := c.reconcile(tx, req.Service, store.Hard)
+		next, seenMS, err := c.variants.Reconcile(tx, req.Service, store.Hard)
 		if err != nil || !proto.Equal(next, req) {
 			return err
 		}
-		if err := c.settleFailover(tx, req); err != nil {
+		if err := c.variants.SettleFailover(tx, req); err != nil {
 			return err
 		}
 		p.crashesSinceMS = seenMS
@@ -238,28 +106,5 @@ func (c *Controller) startAutomatic(ctx context.Context, req *donav1.StartRollou
 	if err == nil && p.begun != nil {
 		p.Committed()
 	}
-	return err
-}
-
-// failedOverTo returns the standby that serves because the promoted variant cannot, or "".
-func (l *lineup) failedOverTo() string {
-	w := l.weights.GetWeights()
-	if !l.promotionStands() || l.weights.Proportional || len(w) < 2 || !w[1].Standby || l.eligible[w[0].Variant] > 0 || l.eligible[w[1].Variant] == 0 {
-		return ""
-	}
-	return w[1].Variant
-}
-
-// settleFailover gives the weight to such a standby. Otherwise the next canary would be the only
-// variant with weight that can serve, and would get all traffic without a comparison.
-func (c *Controller) settleFailover(tx store.Tx, next *donav1.StartRolloutRequest) error {
-	l, err := c.loadLineup(tx, next.Service)
-	if err != nil || l.failedOverTo() == "" {
-		return err
-	}
-	_, err = c.Switch(tx, "host:"+c.o.HostID, &donav1.StartRolloutRequest{
-		Service: next.Service, CanaryVariant: l.failedOverTo(), StableVariant: l.serving[0],
-		StandbySeconds: cmp.Or(next.StandbySeconds, new(uint32(DefaultStandbySeconds))), MinCapacityPercent: next.MinCapacityPercent,
-	}, fmt.Sprintf("%s has no eligible endpoint, so %s is compared with the standby that serves", l.serving[0], next.CanaryVariant))
 	return err
 }

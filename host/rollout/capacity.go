@@ -3,6 +3,9 @@ package rollout
 import (
 	"fmt"
 	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 )
 
 const (
@@ -36,7 +39,7 @@ func (p Plan) endpointsFor(step, stableEndpoints int) int {
 	if p.spec != nil && p.spec.MinCapacityPercent != nil {
 		wanted = uint64(p.spec.GetMinCapacityPercent())
 	}
-	const whole = 100 * fullShare
+	const whole = 100 * units.FullShare
 	return max(1, int((uint64(stableEndpoints)*uint64(p.step(step).GetBasisPoints())*wanted+whole-1)/whole))
 }
 
@@ -51,12 +54,12 @@ func (s State) capacityCheck(e Evidence) (c Check, short bool) {
 		}
 		step++
 	}
-	need := s.Plan.endpointsFor(step, e.fleet.stableEndpoints)
-	c = Check{Name: capacityName, Provider: gateProvider, Value: float64(e.Endpoints), HasValue: true, Bound: fmt.Sprintf("at least %d endpoints", need)}
+	need := s.Plan.endpointsFor(step, e.fleet.StableEndpoints)
+	c = Check{Name: capacityName, Provider: verdict.Provider, Value: float64(e.Endpoints), HasValue: true, Bound: fmt.Sprintf("at least %d endpoints", need)}
 	if s.capacity.expired || !s.Plan.requiresCapacity() && s.capacity.elapsed >= min(s.Plan.duration(s.Step), maxCapacityWait) {
 		c = c.with(Pass, "continuing with %d of %d endpoints, because no more arrived", e.Endpoints, need)
 	} else {
-		c = c.with(Missing, "%s has %d of the %d endpoints required for %s%%%s", s.Plan.Canary, e.Endpoints, need, percent(s.Plan.step(step).GetBasisPoints()), e.fleet.startupNote())
+		c = c.with(Missing, "%s has %d of the %d endpoints required for %s%%%s", s.Plan.Canary, e.Endpoints, need, units.Percent(s.Plan.step(step).GetBasisPoints()), e.fleet.StartupNote())
 	}
 	return c, e.Endpoints > 0 && e.Endpoints < need
 }

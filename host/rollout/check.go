@@ -4,12 +4,13 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math"
-	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -17,10 +18,7 @@ import (
 
 // GateName is the name under which status and audit show the built-in gate.
 // A query cannot have it.
-const GateName = "built-in gate"
-
-// gateProvider stands where a query's check has its plugin.
-const gateProvider = "built-in"
+const GateName = verdict.GateName
 
 // Gate is the built-in check of the canary's error rate.
 type Gate struct {
@@ -33,63 +31,19 @@ type Gate struct {
 	fraction uint32 // basis points added to MaxErrorPercent
 }
 
-// limit is the highest acceptable error rate in basis points.
-func (g Gate) limit() uint32 { return g.MaxErrorPercent*perPercent + g.fraction }
-
 // Counts is what clients reported of the canary in the current step.
 type Counts struct {
 	Requests uint64
 	Errors   uint64
 }
 
-func (g Gate) needed() uint64 { return uint64(max(g.MinRequests, 1)) }
-
 // Needs is how many more requests the gate waits for; 0 = enough.
-func (g Gate) Needs(c Counts) uint64 {
-	if need := g.needed(); c.Requests < need {
-		return need - c.Requests
-	}
-	return 0
-}
+func (g Gate) Needs(c Counts) uint64 { return g.limit().Needs(c.Requests) }
 
 // Judge compares the counts with the gate, in integers: no rounding stands
 // between a rate and its bound. Below the minimum it says BREACH only when even
 // flawless requests up to the minimum could not bring the rate back.
-func (g Gate) Judge(c Counts) Check {
-	check := Check{Name: GateName, Provider: gateProvider, Bound: fmt.Sprintf("at most %s %% errors", percent(g.limit()))}
-	if g.CountsOnly {
-		check.Bound = fmt.Sprintf("at least %d requests", g.needed())
-	}
-	if c.Requests > 0 {
-		check.Value, check.HasValue = 100*float64(c.Errors)/float64(c.Requests), true
-	}
-	short := g.Needs(c)
-	switch {
-	case short > 0 && !g.CountsOnly && exceeds(c.Errors, g.limit(), g.needed()):
-		check.Verdict = Breach
-		check.Detail = fmt.Sprintf("%d of %d requests failed: above %s %% of the required %d", c.Errors, c.Requests, percent(g.limit()), g.needed())
-	case short > 0:
-		check.Verdict = Missing
-		check.Detail = fmt.Sprintf("requests: have %d, need %d: need %d more", c.Requests, g.needed(), short)
-	case g.CountsOnly:
-		check.Verdict = Pass
-		check.Detail = fmt.Sprintf("%d of %d requests failed", c.Errors, c.Requests)
-	case exceeds(c.Errors, g.limit(), c.Requests):
-		check.Verdict = Breach
-		check.Detail = fmt.Sprintf("%d of %d requests failed: above %s %%", c.Errors, c.Requests, percent(g.limit()))
-	default:
-		check.Verdict = Pass
-		check.Detail = fmt.Sprintf("%d of %d requests failed: within %s %%", c.Errors, c.Requests, percent(g.limit()))
-	}
-	return check
-}
-
-// exceeds reports errors/requests > basisPoints/10,000, exactly.
-func exceeds(errors uint64, basisPoints uint32, requests uint64) bool {
-	eh, el := bits.Mul64(errors, fullShare)
-	rh, rl := bits.Mul64(requests, uint64(basisPoints))
-	return eh > rh || eh == rh && el > rl
-}
+func (g Gate) Judge(c Counts) Check { return Check{}.from(g.limit().Check(c.rate())) }
 
 // Query is one external check of a rollout.
 type Query struct {
@@ -188,12 +142,9 @@ type Check struct {
 	Began    time.Time // store clock; zero for the gate and when nothing was measured
 	Result   Result    // what it was judged by; zero for the gate
 
-	noData        bool // the provider was queried and returned nothing usable
-	delayed       bool // within its initial delay
-	pending       bool // no result in this step yet
-	needsBaseline bool // undecidable until stable receives traffic
-	waiting       bool // still gathering evidence, which does not hold the rollout
-	advisory      bool // recorded, but without effect
+	effects  verdict.Effects
+	delayed  bool // within its initial delay
+	advisory bool // recorded, but without effect
 
 	runningSince time.Time // wall clock; zero unless a check that runs once is in flight
 }
@@ -207,7 +158,7 @@ func (c Check) with(verdict Verdict, format string, args ...any) Check {
 // proto is the check as the record and status carry it.
 func (c Check) proto() *donav1.AnalysisResult {
 	r := &donav1.AnalysisResult{Name: c.Name, Verdict: c.Verdict.proto(), Value: c.Value, Detail: c.Detail, Provider: c.Provider, Bound: c.Bound, HasValue: c.HasValue}
-	r.Advisory, r.RunningSinceUnix = c.advisory, toMS(c.runningSince)/1000
+	r.Advisory, r.RunningSinceUnix = c.advisory, units.ToMS(c.runningSince)/1000
 	if !c.Began.IsZero() {
 		r.CheckedUnix, r.HostId = c.Result.Wall.Unix(), c.Result.host
 		if len(c.Result.Took.Evidence) > 0 {
@@ -218,30 +169,36 @@ func (c Check) proto() *donav1.AnalysisResult {
 	return r
 }
 
+// stale reports whether a result is too old to count. A MISSING one never is, so that an error
+// remains the reason while the query backs off.
+func (q Query) stale(r Result, now time.Time) bool {
+	return now.Sub(r.Began) > q.fresh() && r.Took.Verdict != Missing && !q.once()
+}
+
 // judge turns the newest result of a query into a check. Only an answer that
 // was asked for in this step and not long ago counts.
 func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 	c := Check{Name: q.Name, Provider: q.Provider, Verdict: Missing, Bound: q.bound(), Result: r, advisory: q.advisory}
 	switch {
 	case r.Began.IsZero():
-		c.Detail, c.pending = "not measured yet", true
+		c.Detail, c.effects.Pending = "not measured yet", true
 		return c
 	case r.Rollout != rollout || r.Step != step && q.when != beforeTraffic:
 		c.Result = Result{}
-		c.Detail, c.pending = "stale: measured in another step", true
+		c.Detail, c.effects.Pending = "stale: measured in another step", true
 		return c
 	}
 	c.Began = r.Began
-	// An error remains the reason while the query backs off.
-	if age := now.Sub(r.Began); age > q.fresh() && r.Took.Verdict != Missing && !q.once() {
-		c.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
+	if q.stale(r, now) {
+		c.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", now.Sub(r.Began).Round(time.Second), q.fresh())
 		return c
 	}
 	c.Verdict, c.Detail = q.compare(r.Took)
-	c.noData = c.Verdict == Missing && !q.advisory
+	c.effects.NoData = c.Verdict == Missing && !q.advisory
 	if v := r.Took.Value; r.Took.HasValue && !math.IsNaN(v) && !math.IsInf(v, 0) {
 		c.Value, c.HasValue = v, true
-		if c.Verdict != Missing && (q.HasMin || q.HasMax) && q.Provider != sequentialProvider && !slices.Contains(strings.Fields(c.Detail), number(v)) {
+		bounded := (q.HasMin || q.HasMax) && q.Provider != verdict.SequentialProvider
+		if c.Verdict != Missing && bounded && !slices.Contains(strings.Fields(c.Detail), number(v)) {
 			c.Detail += "; value " + number(v)
 		}
 	}

@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -52,22 +55,22 @@ func loadResults(tx store.ReadTx, service string, r *statev1.Rollout) ([]Result,
 func resultOf(run *statev1.QueryRun, now time.Time) (r Result) {
 	if m := run.Result; m != nil {
 		r = Result{
-			Rollout: run.RolloutId, Step: int(m.StepIndex), Began: fromMS(m.BeganMs), Wall: fromMS(m.BeganUnixMs), host: m.HostId, values: m.Values,
+			Rollout: run.RolloutId, Step: int(m.StepIndex), Began: units.FromMS(m.BeganMs), Wall: units.FromMS(m.BeganUnixMs), host: m.HostId, values: m.Values,
 			Took: Measurement{
 				Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
 				State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
 			},
 		}
 	}
-	if toMS(now) < run.DueMs {
-		r.runningSince, r.runningOn = fromMS(run.RunningUnixMs), run.Owner
+	if units.ToMS(now) < run.DueMs {
+		r.runningSince, r.runningOn = units.FromMS(run.RunningUnixMs), run.Owner
 	}
 	return r
 }
 
 // owns reports whether this host still has the claim under which it began a result.
 func (c *Controller) owns(run *statev1.QueryRun, claimed Result) bool {
-	return run.Owner == c.o.HostID && run.ClaimedMs == toMS(claimed.Began)
+	return run.Owner == c.o.HostID && run.ClaimedMs == units.ToMS(claimed.Began)
 }
 
 // stored returns the record that replaces last, which may be nil.
@@ -77,8 +80,8 @@ func (r Result) stored(last *statev1.QueryResult) *statev1.QueryResult {
 		m.State = nil
 	}
 	return &statev1.QueryResult{
-		HostId: r.host, StepIndex: uint32(r.Step), BeganMs: toMS(r.Began), BeganUnixMs: toMS(r.Wall),
-		Verdict: donav1.Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: line(m.Detail), Evidence: m.Evidence,
+		HostId: r.host, StepIndex: uint32(r.Step), BeganMs: units.ToMS(r.Began), BeganUnixMs: units.ToMS(r.Wall),
+		Verdict: donav1.Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: text.Line(m.Detail), Evidence: m.Evidence,
 		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest, Values: r.extendRange(last),
 	}
 }
@@ -87,12 +90,12 @@ func (r Result) stored(last *statev1.QueryResult) *statev1.QueryResult {
 // goes first. One that failed goes last, because the cause may be its own settings.
 // The final measurement of a step does not wait for the query's interval.
 func (c *Controller) mayClaim(run *statev1.QueryRun, timeUp, now time.Time) bool {
-	due := fromMS(run.DueMs)
-	if run.ClaimedMs < toMS(timeUp) {
-		due = fromMS(min(run.DueMs, max(run.EarliestMs, toMS(timeUp))))
+	due := units.FromMS(run.DueMs)
+	if run.ClaimedMs < units.ToMS(timeUp) {
+		due = units.FromMS(min(run.DueMs, max(run.EarliestMs, units.ToMS(timeUp))))
 	}
 	switch mine := run.Owner == c.o.HostID; {
-	case toMS(now) < run.ClaimedMs: // the store's clock was set back
+	case units.ToMS(now) < run.ClaimedMs: // the store's clock was set back
 		return true
 	case mine && run.Failures > 0:
 		due = due.Add(c.o.Tick)
@@ -117,7 +120,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		if run, err = loadRun(tx, key); err != nil {
 			return err
 		}
-		if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
+		if _, err := store.Load(tx, rollouts.Key(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
 			return err
 		}
 		s, err := stateOf(&r)
@@ -132,13 +135,13 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 			state = kept[key.query] // from a host that does not share results
 		}
 		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
-		result.final = q.once() || run.ClaimedMs < toMS(s.timeUp)
+		result.final = q.once() || run.ClaimedMs < units.ToMS(s.timeUp)
 		result.Took.State, result.overtime = state, !s.timeUp.IsZero()
 		if len(state) == 0 && run.Owner == c.o.HostID {
 			state = local
 		}
 		req, err = c.request(tx, key, &r, state)
-		if q.once() && c.fleet != nil && len(req.GetCanaryAddresses()) == 0 {
+		if q.once() && c.variants.Fleet != nil && len(req.GetCanaryAddresses()) == 0 {
 			req = nil // a test that loops over no address would pass
 		}
 		return err
@@ -154,19 +157,19 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 			return err
 		}
 		if next.Result == nil { // do not recreate the record of a rollout that just ended
-			if _, err := store.Load(tx, recordKey(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
+			if _, err := store.Load(tx, rollouts.Key(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
 				return err
 			}
 		}
 		switch last := next.Result; {
 		case unavailable == nil:
 			won = true
-			next.Owner, next.ClaimedMs, next.DueMs = c.o.HostID, toMS(result.Began), toMS(tx.Now().Add(q.Timeout+slack+minRetry))
+			next.Owner, next.ClaimedMs, next.DueMs = c.o.HostID, units.ToMS(result.Began), units.ToMS(tx.Now().Add(q.Timeout+slack+minRetry))
 			if q.once() {
-				next.DueMs, next.RunningUnixMs = toMS(tx.Now().Add(claimTTL)), toMS(result.Wall)
+				next.DueMs, next.RunningUnixMs = units.ToMS(tx.Now().Add(claimTTL)), units.ToMS(result.Wall)
 			}
 			next.EarliestMs = next.DueMs
-		case last.GetHostId() == c.o.HostID || tx.Now().Sub(fromMS(last.GetBeganMs())) > q.fresh() && tx.Now().Sub(fromMS(next.DueMs)) > 3*c.o.Tick:
+		case last.GetHostId() == c.o.HostID || tx.Now().Sub(units.FromMS(last.GetBeganMs())) > q.fresh() && tx.Now().Sub(units.FromMS(next.DueMs)) > 3*c.o.Tick:
 			// No host is measuring: report why, and leave the claim open.
 			result.Took.Verdict, result.Took.Detail = Missing, "plugin: "+c.unavailable(q.Provider, unavailable)
 			next.Result = result.stored(last)
@@ -205,7 +208,7 @@ func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result R
 			wait = max(wait, min(maxBackoff, max(minRetry, q.interval)<<min(run.Failures-promptRetries, 5)))
 		}
 		regular := max(wait, minRetry, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))
-		run.Result, run.EarliestMs, run.DueMs = result.stored(run.Result), toMS(tx.Now().Add(wait)), toMS(tx.Now().Add(regular))
+		run.Result, run.EarliestMs, run.DueMs = result.stored(run.Result), units.ToMS(tx.Now().Add(wait)), units.ToMS(tx.Now().Add(regular))
 		return store.Save(tx, runKey(key.service, key.query), run)
 	})
 	return wait, err

@@ -41,7 +41,7 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE {
 			err = c.accept(tx, actor, req)
 		} else if err = c.lift(tx, actor, service, req.GetVariant(), liftReason(req.GetReason())); err == nil {
-			err = c.retryAfterLift(tx, service, req.GetVariant())
+			err = c.variants.RetryAfterLift(tx, service, req.GetVariant())
 		}
 		if err != nil {
 			return err
@@ -107,7 +107,7 @@ func (c *Controller) mustExist(tx store.ReadTx, service string) error {
 // from a variant that the rollout does not know, or leave nothing to serve.
 func (c *Controller) canUndo(tx store.ReadTx, service string, s *scene) error {
 	p := s.state.Plan
-	if s.state.Phase == Aborted && s.evidence.fleet.stableDown && s.evidence.canaryServes() {
+	if s.state.Phase == Aborted && s.evidence.fleet.StableDown && s.evidence.canaryServes() {
 		return precondition("action", "is ROLLBACK: stable variant %s has no eligible endpoint", p.Stable)
 	}
 	w, _, err := c.o.Service.Weights(tx, service)

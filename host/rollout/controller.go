@@ -15,9 +15,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/crash"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -88,8 +93,7 @@ type Controller struct {
 	o        Options
 	log      hclog.Logger
 	metrics  *metrics
-	fleet    fleetReader  // nil if Options.Service is not one
-	variants variantStore // likewise
+	variants *variants.Manager
 
 	starting   sync.Map                          // services whose automatic rollout is being started, or waits for a retry
 	wake       chan struct{}                     // one slot: look again now
@@ -126,14 +130,14 @@ func New(o Options) *Controller {
 	if o.WallClock == nil {
 		o.WallClock = time.Now
 	}
-	fleet, _ := o.Service.(fleetReader)
-	variants, _ := o.Service.(variantStore)
-	return &Controller{
-		o: o, fleet: fleet, variants: variants, log: o.Logger.Named("rollout"), metrics: newMetrics(o.Registerer),
+	c := &Controller{
+		o: o, log: o.Logger.Named("rollout"), metrics: newMetrics(o.Registerer),
 		wake:  make(chan struct{}, 1),
 		evals: map[evalKey]*evaluator{},
 		seats: make(chan struct{}, maxEvaluations),
 	}
+	c.variants = newVariantManager(c)
+	return c
 }
 
 // Run ticks every live rollout until ctx ends, and returns when the last
@@ -185,8 +189,8 @@ func (c *Controller) round(ctx context.Context, only scope) {
 		revision = tx.Revision()
 		unverified, errs[0] = tx.Scan(verifyIndex, 0, store.MaxScore, 0)
 		live, errs[1] = tx.Scan(liveIndex, 0, store.MaxScore, 0)
-		if c.variants != nil {
-			pending, errs[2] = c.variants.PendingVariants(tx)
+		if c.variants.Records != nil {
+			pending, errs[2] = c.variants.Records.PendingVariants(tx)
 		}
 		return cmp.Or(errs[:]...)
 	})
@@ -232,17 +236,14 @@ func (c *Controller) failed(ctx context.Context, op, service string, err error) 
 	c.log.Error("cannot reconcile rollouts; retrying at the next tick", "op", op, "service", service, "error", err)
 }
 
-// errTransition ends a soft transaction that would have to be a hard one.
-var errTransition = errors.New("rollout: a transition needs a hard transaction")
-
-// errWithdrawal is errTransition for a transition that only takes traffic from the canary.
-var errWithdrawal = fmt.Errorf("%w", errTransition)
+// errWithdrawal is rollouts.ErrNeedsDurable for a transition that only takes traffic from the canary.
+var errWithdrawal = fmt.Errorf("%w", rollouts.ErrNeedsDurable)
 
 // updateAsRequired runs fn in a best-effort transaction, and again in a durable one if it
-// returns errTransition.
+// returns rollouts.ErrNeedsDurable.
 func (c *Controller) updateAsRequired(ctx context.Context, fn func(store.Tx, store.Durability) error) error {
 	err := c.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error { return fn(tx, store.Soft) })
-	if errors.Is(err, errTransition) {
+	if errors.Is(err, rollouts.ErrNeedsDurable) {
 		err = c.o.Store.Update(ctx, store.Hard, func(tx store.Tx) error { return fn(tx, store.Hard) })
 	}
 	return err
@@ -253,7 +254,7 @@ func (c *Controller) updateAsRequired(ctx context.Context, fn func(store.Tx, sto
 // afterwards; nil when the rollout is not live.
 func (c *Controller) tick(ctx context.Context, service string, only scope) (*statev1.Rollout, error) {
 	r, err := c.tryTick(ctx, service, only, store.Soft)
-	if !errors.Is(err, errTransition) {
+	if !errors.Is(err, rollouts.ErrNeedsDurable) {
 		return r, err
 	}
 	if errors.Is(err, errWithdrawal) {
@@ -288,7 +289,7 @@ func (c *Controller) tryTick(ctx context.Context, service string, only scope, du
 		case withdraws:
 			return errWithdrawal
 		default:
-			return errTransition
+			return rollouts.ErrNeedsDurable
 		}
 		after, err = c.commit(tx, service, s, d, "host:"+c.o.HostID)
 		event = d.Event
@@ -326,15 +327,15 @@ type scene struct {
 // scene reads the rollout of a service and what Step needs to know; nil when
 // there is none.
 func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
-	s := &scene{record: &statev1.Rollout{}, now: fromMS(toMS(tx.Now()))}
-	version, err := store.Load(tx, recordKey(service), s.record)
+	s := &scene{record: &statev1.Rollout{}, now: units.FromMS(units.ToMS(tx.Now()))}
+	version, err := store.Load(tx, rollouts.Key(service), s.record)
 	if err != nil || version == 0 {
 		return nil, err
 	}
 	if s.state, err = stateOf(s.record); err != nil {
 		return nil, err
 	}
-	if s.counts, err = loadCounts(tx, service, s.record); err != nil {
+	if s.counts, err = calls.LoadCounts(tx, service, s.record); err != nil {
 		return nil, err
 	}
 	s.evidence = Evidence{
@@ -347,17 +348,20 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 		}
 	}
 	if s.state.inStep() {
-		if s.evidence.Traffic, err = loadTraffic(tx, service, s.record, s.counts, c.o.WallClock()); err != nil {
+		traffic, err := calls.LoadTraffic(tx, service, s.record, s.counts, c.o.WallClock())
+		if err != nil {
 			return nil, err
 		}
+		s.evidence.Traffic = trafficOf(traffic)
 	}
-	if s.evidence.fleet, err = c.loadFleet(tx, service, s.record, s.state.Plan); err != nil {
+	if s.evidence.fleet, err = c.variants.LoadFleet(tx, service, s.record, s.state.Plan.rules()); err != nil {
 		return nil, err
 	}
 	s.evidence.Endpoints, err = c.o.Service.LegalEndpoints(tx, service, s.state.Plan.Canary)
-	e := &s.evidence
-	e.fleet.stableBroken = s.state.reinstated && !e.fleet.stableDown && e.Endpoints > 0 &&
-		!e.Traffic.canaryRecent.failing() && !e.Traffic.stableRecent.serving(trialCalls)
+	e, traffic := &s.evidence, s.evidence.traffic()
+	canaryWorks := e.Endpoints > 0 && !traffic.CanaryRecent.Broken()
+	stillFailing := !e.fleet.StableDown && !traffic.StableRecent.Serving(verdict.TrialCalls)
+	e.fleet.StableBroken = s.state.reinstated && stillFailing && canaryWorks
 	return s, err
 }
 
@@ -380,7 +384,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		if proto.Equal(s.record, next) {
 			return next, nil
 		}
-		return next, store.Save(tx, recordKey(service), next)
+		return next, store.Save(tx, rollouts.Key(service), next)
 	}
 	if err := c.recordStep(tx, service, s, d); err != nil {
 		return nil, err
@@ -401,18 +405,18 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if d.Next.Phase == Promoted {
-		accepted, err := loadAccepted(tx, service)
+		accepted, err := rollouts.Accepted(tx, service, d.Next.Plan.Canary)
 		if err != nil {
 			return nil, err
 		}
-		next.Accepted = accepted.of(d.Next.Plan.Canary)
+		next.Accepted = accepted
 	}
 	if d.Quarantine {
 		if err := c.o.Service.Quarantine(tx, service, d.Next.Plan.Canary, d.Next.ID, d.Next.Reason); err != nil {
 			return nil, err
 		}
 	}
-	if err := store.Save(tx, recordKey(service), next); err != nil {
+	if err := store.Save(tx, rollouts.Key(service), next); err != nil {
 		return nil, err
 	}
 	crash.Point("rollout.inside-step") // weights written, audit not: neither may be left
@@ -425,7 +429,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 				return nil, err
 			}
 		}
-		if err := cmp.Or(tx.Delete(openKey(service)), c.finishComparison(tx, service, next)); err != nil {
+		if err := cmp.Or(tx.Delete(calls.OpenKey(service)), calls.FinishComparison(tx, service, next, c.o.WallClock())); err != nil {
 			return nil, err
 		}
 	} else if !s.state.Phase.Live() { // a deferred rollback after promotion
@@ -434,7 +438,8 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
-		if err := c.trackRollout(tx, next, s); err != nil {
+		end := variants.Ending{WasDeferred: s.state.deferred != 0, FailureLimit: s.state.Plan.rules().FailureLimit(s.counts, len(next.Accepted) > 0)}
+		if err := c.variants.TrackRollout(tx, next, end); err != nil {
 			return nil, err
 		}
 	}

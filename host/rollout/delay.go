@@ -14,17 +14,6 @@ import (
 // that time, so that the final measurement sees all of the step. The query still runs up to the
 // present: a breach counts as soon as it is visible, and plugins need not know about the delay.
 
-// durationWithDelay is how long a step is observed.
-func (p Plan) durationWithDelay(step int) time.Duration {
-	var delay time.Duration
-	for _, q := range p.Queries {
-		if step >= q.firstStep && !q.advisory {
-			delay = max(delay, q.delay)
-		}
-	}
-	return p.duration(step) + delay
-}
-
 // tooEarly reports whether the delay explains why a result is missing or too low.
 func (s State) tooEarly(q Query, c Check, now time.Time) bool {
 	tooLow := q.HasMin && c.HasValue && c.Value < q.Min

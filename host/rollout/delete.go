@@ -1,27 +1,28 @@
 package rollout
 
 import (
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
-	"github.com/dodona-project/dodona/host/internal/state/purge"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Forget deletes the rollouts and call statistics of a service that is being
 // deleted. It returns Precondition if a rollout is active.
 func (c *Controller) Forget(tx store.Tx, service string) error {
 	var r statev1.Rollout
-	if err := loadOptional(tx, recordKey(service), &r); err != nil {
+	if err := rollouts.LoadOptional(tx, rollouts.Key(service), &r); err != nil {
 		return err
 	}
 	if phaseOf(r.GetState()).Live() {
 		return refusal.New(refusal.Precondition, "service %s has rollout %s in progress; abort it first", service, r.GetId())
 	}
-	keys := []string{recordKey(service), countsKey(service), openKey(service), standbyClockKey(service), acceptedKey(service), trialKey(service)}
+	keys := append(calls.Keys(service), rollouts.Key(service), rollouts.AcceptedKey(service), variants.StandbyClockKey(service))
 	if r.GetId() != "" {
-		keys = append(keys, comparisonKey(service, r.GetId()), stepsKey(service, r.GetId()))
+		keys = append(keys, calls.ComparisonKey(service, r.GetId()), stepsKey(service, r.GetId()))
 	}
 	for query := range limits.AnalysisQueries {
 		keys = append(keys, runKey(service, query))
@@ -39,6 +40,5 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 	if err := trimHistory(tx, service, 0); err != nil {
 		return err
 	}
-	_, err := purge.Index(tx, windowIndex(service), windowKey(service, ""), 0)
-	return err
+	return calls.DeleteWindows(tx, service)
 }

@@ -7,6 +7,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -19,7 +22,7 @@ import (
 func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRequest) (requests []*pluginv1.EvaluateRequest, err error) {
 	var current statev1.Rollout
 	serving, err := c.servingVariant(tx, spec.Service)
-	if err := cmp.Or(err, loadOptional(tx, recordKey(spec.Service), &current)); err != nil {
+	if err := cmp.Or(err, rollouts.LoadOptional(tx, rollouts.Key(spec.Service), &current)); err != nil {
 		return nil, err
 	}
 	_, corrupt := stateOf(&current)
@@ -31,20 +34,20 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 	r.Spec.CanaryVariant, r.Spec.StableVariant = cmp.Or(spec.CanaryVariant, serving), cmp.Or(spec.StableVariant, serving)
 	load := c.lastMinute
 	if live = live && current.Spec.CanaryVariant == spec.CanaryVariant; live {
-		r, load = &current, loadCounts
+		r, load = &current, calls.LoadCounts
 	}
 	counts, err := load(tx, spec.Service, r)
 	if err != nil {
 		return nil, err
 	}
 	shared, err := c.stepRequest(tx, spec.Service, r, counts)
-	canary, canaryErr := c.addresses(tx, spec.Service, r.Spec.CanaryVariant)
-	stable, stableErr := c.addresses(tx, spec.Service, r.Spec.StableVariant)
+	canary, canaryErr := c.variants.Addresses(tx, spec.Service, r.Spec.CanaryVariant)
+	stable, stableErr := c.variants.Addresses(tx, spec.Service, r.Spec.StableVariant)
 	shared.DryRun, shared.CanaryAddresses, shared.StableAddresses = true, canary, stable
 	for i, q := range spec.Analysis {
 		req := proto.CloneOf(shared)
 		if req.Query = asked(spec, i); !live {
-			req.StepStartedAt = timestamppb.New(c.o.WallClock().Add(-seconds(windowSeconds + q.DelaySeconds)))
+			req.StepStartedAt = timestamppb.New(c.o.WallClock().Add(-units.Seconds(calls.WindowSeconds + q.DelaySeconds)))
 		}
 		requests = append(requests, req)
 	}
@@ -57,14 +60,14 @@ func (c *Controller) servingVariant(tx store.ReadTx, service string) (string, er
 	if len(w.GetWeights()) > 0 {
 		return slices.MaxFunc(w.Weights, func(a, b *donav1.VariantWeight) int { return cmp.Compare(a.Weight, b.Weight) }).Variant, err
 	}
-	if err != nil || c.variants == nil {
+	if err != nil || c.variants.Records == nil {
 		return "", err
 	}
-	registered, err := c.variants.Variants(tx, service)
+	registered, err := c.variants.Records.Variants(tx, service)
 	return cmp.Or(registered...), err
 }
 
 func (c *Controller) lastMinute(tx store.ReadTx, service string, r *statev1.Rollout) (*statev1.StepCounts, error) {
-	traffic, err := loadTraffic(tx, service, r, nil, c.o.WallClock())
+	traffic, err := calls.LoadTraffic(tx, service, r, nil, c.o.WallClock())
 	return &statev1.StepCounts{Canary: traffic.Last60.Canary, Stable: traffic.Last60.Stable}, err
 }

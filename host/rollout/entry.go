@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
-	"strings"
-
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // maxMissing bounds the list of what is missing in an entry's detail, in bytes;
@@ -23,19 +23,19 @@ func transitionEntry(s *scene, d Decision, next *statev1.Rollout, actor string) 
 	detail := map[string]string{
 		"id":           d.Next.ID,
 		"step":         strconv.Itoa(d.Next.Step),
-		"percent":      percent(d.Next.share()),
-		"from_percent": percent(s.state.share()),
+		"percent":      units.Percent(d.Next.share()),
+		"from_percent": units.Percent(s.state.share()),
 		"requests":     fmt.Sprint(s.evidence.counts().Requests),
 		"errors":       fmt.Sprint(s.evidence.counts().Errors),
 		"cause":        d.Cause,
 		"reason":       d.Next.Reason,
-		"missing":      clip(listMissing(d.Missing), maxMissing),
+		"missing":      text.Clip(listMissing(d.Missing), maxMissing),
 	}
 	if d.Event == Held && d.Next.deferred != 0 {
 		detail["deferred"], detail["missing"] = d.Next.deferred.String(), d.Next.Plan.Stable+" "+s.evidence.stableProblem()
 	}
 	if advice := advisoryResults(d.Checks); advice != "" {
-		detail["advisory"] = clip(advice, maxMissing)
+		detail["advisory"] = text.Clip(advice, maxMissing)
 	}
 	if version != 0 {
 		detail["config_version"] = strconv.FormatUint(version, 10)
@@ -53,13 +53,6 @@ func transitionEntry(s *scene, d Decision, next *statev1.Rollout, actor string) 
 		}
 	}
 	return audit.Entry{Kind: "rollout." + string(d.Event), Actor: actor, Detail: detail, Evidence: evidenceOf(s, d)}
-}
-
-func clip(s string, most int) string {
-	if len(s) <= most {
-		return s
-	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
 }
 
 // The evidence of a transition, as JSON: the counts of the step that it left,
@@ -113,7 +106,7 @@ func evidenceOf(s *scene, d Decision) []audit.Evidence {
 	for _, c := range d.Checks {
 		took := c.Result.Took
 		j := checkJSON{Name: c.Name, Verdict: c.Verdict.String(), Advisory: c.advisory, Bound: c.Bound, Detail: c.Detail, Provider: c.Provider,
-			Version: took.Version, Digest: took.Digest, BeganMS: toMS(c.Result.Began)}
+			Version: took.Version, Digest: took.Digest, BeganMS: units.ToMS(c.Result.Began)}
 		if c.HasValue {
 			j.Value = number(c.Value)
 		} else if took.HasValue {

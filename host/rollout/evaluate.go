@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -25,8 +28,6 @@ const (
 	// slack is what a provider gets beyond the query's own timeout, so that its
 	// answer about a timeout arrives instead of ours.
 	slack = 500 * time.Millisecond
-	// maxDetail bounds a provider's line in status and audit, in bytes.
-	maxDetail = 512
 )
 
 // evalKey names one query of one rollout.
@@ -140,23 +141,39 @@ func (c *Controller) stepRequest(tx store.ReadTx, service string, r *statev1.Rol
 		RolloutId: r.GetId(), Service: service, CanaryVariant: plan.Canary, StableVariant: plan.Stable,
 		StepIndex: r.GetStepIndex(), StepPercent: plan.Steps[r.GetStepIndex()],
 		StepStartedAt: timestamppb.New(time.UnixMilli(r.GetStepStartedUnixMs())),
-		Canary:        pluginWindow(sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(sum(counts.Stable, counts.LateStable)),
+		Canary:        pluginWindow(tally.Sum(counts.Canary, counts.LateCanary)), Stable: pluginWindow(tally.Sum(counts.Stable, counts.LateStable)),
 		StepDuration: durationpb.New(plan.duration(int(r.GetStepIndex()))),
 	}
 	if !running(r) { // before the first step
-		req.StepPercent, req.StepStartedAt = 0, timestamppb.New(c.o.WallClock().Add(fromMS(r.GetCreatedMs()).Sub(tx.Now())))
+		req.StepPercent, req.StepStartedAt = 0, timestamppb.New(c.o.WallClock().Add(units.FromMS(r.GetCreatedMs()).Sub(tx.Now())))
 	}
-	req.Comparison, err = c.loadComparison(tx, service, r)
+	req.Comparison, err = calls.LoadComparison(tx, service, r, c.o.WallClock())
 	return req, err
+}
+
+// pluginWindow converts a histogram for plugins, which get cumulative counts of the buckets that
+// are not empty.
+func pluginWindow(h *statev1.Histogram) *pluginv1.Window {
+	w := &pluginv1.Window{Requests: h.GetRequests(), Errors: h.GetErrors()}
+	var sum uint64
+	for i, n := range h.GetCounts() {
+		if n == 0 {
+			continue
+		}
+		sum += n
+		w.UpperUs = append(w.UpperUs, tally.BucketLow(i+1)-1)
+		w.Counts = append(w.Counts, sum)
+	}
+	return w
 }
 
 // request builds the input of one check for the current step. Its query is not expanded yet.
 func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, state []byte) (*pluginv1.EvaluateRequest, error) {
-	counts, err := loadCounts(tx, key.service, r)
+	counts, err := calls.LoadCounts(tx, key.service, r)
 	if err != nil {
 		return nil, err
 	}
-	traffic, err := loadTraffic(tx, key.service, r, counts, c.o.WallClock())
+	traffic, err := calls.LoadTraffic(tx, key.service, r, counts, c.o.WallClock())
 	if err != nil {
 		return nil, err
 	}
@@ -167,19 +184,19 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	plan, q := planOf(r.GetSpec()), asked(r.GetSpec(), key.query)
 	req.InstanceId, req.Query, req.State = fmt.Sprintf("%s:%d", r.GetId(), key.query), q, state
 	if comparison.IsGate(q) && r.GetControlSplit() {
-		req.StepPercent = controlShare / perPercent
+		req.StepPercent = verdict.ControlShare / units.PerPercent
 	}
-	if q.GetProvider() != sequentialProvider && !comparison.IsGate(q) {
-		if req.CanaryAddresses, err = c.addresses(tx, key.service, plan.Canary); err != nil {
+	if q.GetProvider() != verdict.SequentialProvider && !comparison.IsGate(q) {
+		if req.CanaryAddresses, err = c.variants.Addresses(tx, key.service, plan.Canary); err != nil {
 			return nil, err
 		}
-		if req.StableAddresses, err = c.addresses(tx, key.service, plan.Stable); err != nil {
+		if req.StableAddresses, err = c.variants.Addresses(tx, key.service, plan.Stable); err != nil {
 			return nil, err
 		}
 	}
 	// Open streams count as served requests, unless they would hide failures.
-	if w := req.Canary; q.GetProvider() == sequentialProvider && (rate{w.Errors, w.Requests}).value() <= plan.errorLimit() {
-		w.Requests += traffic.canaryOpen.streams()
+	if w := req.Canary; q.GetProvider() == verdict.SequentialProvider && (tally.Rate{Bad: w.Errors, Total: w.Requests}).Value() <= plan.rules().ErrorLimit() {
+		w.Requests += traffic.CanaryOpen.Streams()
 	}
 	return req, nil
 }
@@ -219,20 +236,4 @@ func why(err error) string {
 	default:
 		return "no measurement: " + err.Error()
 	}
-}
-
-// line makes text from a provider fit for status and audit: one line of valid
-// UTF-8 without control characters.
-func line(s string) string {
-	s = strings.ToValidUTF8(s, "\uFFFD")
-	s = strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}, s)
-	if len(s) > maxDetail {
-		s = strings.ToValidUTF8(s[:maxDetail], "") + "…"
-	}
-	return strings.TrimSpace(s)
 }

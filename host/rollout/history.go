@@ -9,7 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/state/purge"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -24,9 +26,7 @@ const (
 )
 
 // historyIndex lists the IDs of a service's rollouts by start time.
-func historyIndex(service string) string   { return "history/" + service }
-func historyKey(service, id string) string { return "history/" + service + "/" + id }
-func seriesKey(service, id string) string  { return "series/" + service + "/" + id }
+func historyIndex(service string) string { return "history/" + service }
 
 // publicSpec omits the parts of queries that can contain secrets.
 func publicSpec(spec *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
@@ -40,23 +40,23 @@ func publicSpec(spec *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
 // archive keeps a copy of the service's ended rollout before its record is overwritten.
 func (c *Controller) archive(tx store.Tx, service string) error {
 	var r statev1.Rollout
-	if err := loadOptional(tx, recordKey(service), &r); err != nil || r.Id == "" {
+	if err := rollouts.LoadOptional(tx, rollouts.Key(service), &r); err != nil || r.Id == "" {
 		return err
 	}
-	series, err := c.loadSeries(tx, service, &r, 0)
+	series, err := calls.LoadSeries(tx, service, &r, c.o.WallClock(), 0)
 	if err != nil {
 		return err
 	}
 	series.Complete = true // later traffic belongs to the next rollout
 	r.Spec, r.Previous, r.AnalysisState, r.VerifyAfterUnix = publicSpec(r.Spec), nil, nil, 0
-	if err := store.Save(tx, historyKey(service, r.Id), &r); err != nil {
+	if err := store.Save(tx, rollouts.HistoryKey(service, r.Id), &r); err != nil {
 		return err
 	}
 	return saveSeries(tx, service, &r, series)
 }
 
 func saveSeries(tx store.Tx, service string, r *statev1.Rollout, series *statev1.RolloutSeries) error {
-	if err := store.Save(tx, seriesKey(service, r.Id), series); err != nil {
+	if err := store.Save(tx, calls.SeriesKey(service, r.Id), series); err != nil {
 		return err
 	}
 	if err := tx.IndexPut(historyIndex(service), r.Id, uint64(r.CreatedMs)); err != nil {
@@ -71,10 +71,10 @@ func trimHistory(tx store.Tx, service string, keep int) error {
 		return err
 	}
 	for _, e := range entries[:max(0, len(entries)-keep)] {
-		if err := cmp.Or(tx.Delete(seriesKey(service, e.Member)), tx.Delete(comparisonKey(service, e.Member)), tx.Delete(stepsKey(service, e.Member))); err != nil {
+		if err := cmp.Or(tx.Delete(calls.SeriesKey(service, e.Member)), tx.Delete(calls.ComparisonKey(service, e.Member)), tx.Delete(stepsKey(service, e.Member))); err != nil {
 			return err
 		}
-		if err := purge.Member(tx, historyIndex(service), historyKey(service, ""), e.Member); err != nil {
+		if err := purge.Member(tx, historyIndex(service), rollouts.HistoryKey(service, ""), e.Member); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (c *Controller) Active(tx store.ReadTx, within time.Duration) (services []s
 // an invalid record wraps store.ErrDamaged.
 func (c *Controller) Current(tx store.ReadTx, service string) (*donav1.RolloutDetail, error) {
 	var r statev1.Rollout
-	if version, err := store.Load(tx, recordKey(service), &r); err != nil || version == 0 {
+	if version, err := store.Load(tx, rollouts.Key(service), &r); err != nil || version == 0 {
 		return nil, err
 	}
 	return c.detail(tx, service, &r, true)
@@ -117,7 +117,7 @@ func (c *Controller) Current(tx store.ReadTx, service string) (*donav1.RolloutDe
 // History returns the service's rollouts without their points, newest first.
 func (c *Controller) History(tx store.ReadTx, service string) ([]*donav1.RolloutDetail, error) {
 	entries, scanErr := tx.Scan(historyIndex(service), 0, store.MaxScore, 0)
-	fetchErr := store.Fetch(tx, entries, func(id string) string { return historyKey(service, id) })
+	fetchErr := store.Fetch(tx, entries, func(id string) string { return rollouts.HistoryKey(service, id) })
 	current, err := c.Current(tx, service)
 	if err := cmp.Or(scanErr, fetchErr, err, c.mustExist(tx, service)); err != nil || current == nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (c *Controller) History(tx store.ReadTx, service string) ([]*donav1.Rollout
 	all := []*donav1.RolloutDetail{current}
 	for _, e := range slices.Backward(entries) {
 		var r statev1.Rollout
-		if err := loadOptional(tx, historyKey(service, e.Member), &r); err != nil {
+		if err := rollouts.LoadOptional(tx, rollouts.HistoryKey(service, e.Member), &r); err != nil {
 			return nil, err
 		}
 		if r.Id == "" || r.Id == current.Status.Id { // a reinstated rollout is in both places
@@ -143,10 +143,10 @@ func (c *Controller) History(tx store.ReadTx, service string) ([]*donav1.Rollout
 // Detail returns a rollout with its points. An empty id selects the current one.
 func (c *Controller) Detail(tx store.ReadTx, service, id string) (*donav1.RolloutDetail, error) {
 	var r statev1.Rollout
-	version, err := store.Load(tx, recordKey(service), &r)
+	version, err := store.Load(tx, rollouts.Key(service), &r)
 	current := id == "" || id == r.Id
 	if err == nil && !current {
-		version, err = store.Load(tx, historyKey(service, id), &r)
+		version, err = store.Load(tx, rollouts.HistoryKey(service, id), &r)
 	}
 	switch err := cmp.Or(err, c.mustExist(tx, service)); {
 	case err != nil:
@@ -156,22 +156,16 @@ func (c *Controller) Detail(tx store.ReadTx, service, id string) (*donav1.Rollou
 	case version == 0:
 		return nil, refusal.New(refusal.NotFound, "rollout %s is not among the last %d of service %s", limits.Quote(id), keptRollouts, service)
 	}
-	series, seriesErr := c.loadSeries(tx, service, &r, displayDelay)
+	series, seriesErr := calls.LoadSeries(tx, service, &r, c.o.WallClock(), displayDelay)
 	d, err := c.detail(tx, service, &r, current)
 	if err := cmp.Or(seriesErr, err); err != nil {
 		return nil, err
 	}
-	if d.Comparison, err = c.loadComparison(tx, service, &r); err != nil {
+	if d.Comparison, err = calls.LoadComparison(tx, service, &r, c.o.WallClock()); err != nil {
 		return nil, err
 	}
 	d.IntervalSeconds = series.IntervalSeconds
-	for _, p := range series.Points {
-		d.Points = append(d.Points, &donav1.RolloutPoint{
-			UnixMs: 1000 * (series.FirstSecond + int64(p.Index)*int64(series.IntervalSeconds)),
-			Canary: variantStats(d.Status.CanaryVariant, unpack(p.Canary), p.Seconds),
-			Stable: variantStats(d.Status.StableVariant, unpack(p.Stable), p.Seconds),
-		})
-	}
+	d.Points = calls.Points(series, d.Status.CanaryVariant, d.Status.StableVariant)
 	return d, nil
 }
 

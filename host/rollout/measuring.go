@@ -3,6 +3,9 @@ package rollout
 import (
 	"cmp"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -11,7 +14,7 @@ import (
 // Measuring reports whether a rollout step is evaluating the service's calls.
 func (c *Controller) Measuring(tx store.ReadTx, service string) (bool, error) {
 	var r statev1.Rollout
-	err := loadOptional(tx, recordKey(service), &r)
+	err := rollouts.LoadOptional(tx, rollouts.Key(service), &r)
 	return err == nil && running(&r), err
 }
 
@@ -56,9 +59,9 @@ func (c *Controller) AllIdle() bool {
 
 // ReportKeys lists the records that Report reads for these variants, for prefetching.
 func (c *Controller) ReportKeys(service string, variants []string) []string {
-	keys := []string{recordKey(service)}
+	keys := []string{rollouts.Key(service)}
 	for _, variant := range variants {
-		keys = append(keys, windowKey(service, variant))
+		keys = append(keys, calls.WindowKey(service, variant))
 	}
 	return keys
 }
@@ -73,7 +76,7 @@ func (c *Controller) Unattended(service string) bool {
 func (c *Controller) noteAttended(service string, r *statev1.Rollout, err error) {
 	plugins, known := c.o.Analyzer.(availability)
 	for _, q := range r.GetSpec().GetAnalysis() {
-		if known && (q.Provider == comparison.Provider || q.Provider == sequentialProvider) {
+		if known && (q.Provider == comparison.Provider || q.Provider == verdict.SequentialProvider) {
 			err = cmp.Or(err, plugins.Available(q.Provider))
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -50,7 +52,7 @@ func (s State) settled(q Query, r Result) bool {
 // withoutRunning omits the checks whose first attempt is still running, and those that are
 // gathering evidence. Waiting for those is progress.
 func withoutRunning(checks []Check) []Check {
-	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.waiting || c.pending && !c.runningSince.IsZero() })
+	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.effects.Waiting || c.effects.Pending && !c.runningSince.IsZero() })
 }
 
 // reserveTest takes one of the host's maxTests slots until the evaluation ends. Advisory
@@ -110,7 +112,7 @@ func (c *Controller) renewClaim(ctx context.Context, key evalKey, q Query, claim
 	var r statev1.Rollout
 	// Read separately from the renewal, which would conflict with every tick.
 	if err := c.o.Store.View(ctx, func(tx store.ReadTx) error {
-		_, err := store.Load(tx, recordKey(key.service), &r)
+		_, err := store.Load(tx, rollouts.Key(key.service), &r)
 		return err
 	}); err != nil {
 		return err
@@ -126,7 +128,7 @@ func (c *Controller) renewClaim(ctx context.Context, key evalKey, q Query, claim
 		if !c.owns(run, claimed) {
 			return errUnwanted
 		}
-		run.DueMs = toMS(tx.Now().Add(claimTTL))
+		run.DueMs = units.ToMS(tx.Now().Add(claimTTL))
 		return store.Save(tx, runKey(key.service, key.query), run)
 	})
 }

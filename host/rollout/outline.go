@@ -1,9 +1,9 @@
 package rollout
 
 import (
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Outline is the part of a rollout that does not change from step to step.
@@ -17,7 +17,7 @@ type Outline struct {
 // Outline describes a service's latest rollout. It is zero if there is none.
 func (c *Controller) Outline(tx store.ReadTx, service string) (Outline, error) {
 	var r statev1.Rollout
-	if version, err := store.Load(tx, recordKey(service), &r); err != nil || version == 0 {
+	if version, err := store.Load(tx, rollouts.Key(service), &r); err != nil || version == 0 {
 		return Outline{}, err
 	}
 	s, err := stateOf(&r)

@@ -3,6 +3,8 @@ package rollout
 import (
 	"slices"
 	"time"
+
+	"github.com/dodona-project/dodona/host/internal/support/text"
 )
 
 // gated reports whether the canary must not receive any request, not even by failover,
@@ -15,11 +17,11 @@ func (s State) gated() bool {
 // check, and begins the step once the canary has the capacity and has passed.
 func (d *Decision) prepare(e Evidence, served time.Duration, now time.Time) {
 	n := &d.Next
-	n.crashes, n.readyForTests = e.fleet.crashes, false
+	n.crashes, n.readyForTests = e.fleet.Crashes, false
 	// A canary that has not crashed may just not have been deployed yet.
-	n.countGone(n.crashes == 0 || e.Endpoints+e.fleet.starting > 0, served, now)
+	n.countGone(n.crashes == 0 || e.Endpoints+e.fleet.Starting > 0, served, now)
 	switch {
-	case d.breached(e), n.Phase == Paused:
+	case d.breached(e, now), n.Phase == Paused:
 	case e.Endpoints == 0:
 		d.stall(e, served, n.waitingFor(d.Checks, e))
 	case d.awaitCapacity(e, served):
@@ -49,7 +51,7 @@ func (s State) blockers(queries []Check, e Evidence) (blockers []Check) {
 // waitingFor explains why the first step has not begun.
 func (s State) waitingFor(queries []Check, e Evidence) string {
 	if blockers := s.blockers(queries, e); e.Endpoints > 0 && len(blockers) > 0 {
-		return "waiting for " + clip(listMissing(blockers), maxReason) + e.fleet.crashNote()
+		return "waiting for " + text.Clip(listMissing(blockers), maxReason) + e.fleet.CrashNote()
 	}
-	return s.Reason + e.fleet.startupNote() + e.fleet.crashNote()
+	return s.Reason + e.fleet.StartupNote() + e.fleet.CrashNote()
 }

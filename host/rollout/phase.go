@@ -90,6 +90,8 @@ const (
 	Rollback   Event = "rollback"  // an end: ROLLED_BACK
 	WasAborted Event = "abort"     // an end: ABORTED
 	Replaced   Event = "supersede" // an end: SUPERSEDED
+
+	redrawn Event = "redraw" // new cohorts were drawn
 )
 
 // Verdict is what one check says about the canary. The zero value is no

@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -51,9 +53,9 @@ func (c *Controller) preflight(ctx context.Context, req *donav1.StartRolloutRequ
 			}
 			c.expandQuery(trial)
 			if err := p.Preflight(ctx, q.Provider, trial); errors.Is(err, errBackend) {
-				warnings[i] = fmt.Sprintf("check %s will hold the rollout while %s", q.Name, line(err.Error()))
+				warnings[i] = fmt.Sprintf("check %s will hold the rollout while %s", q.Name, text.Line(err.Error()))
 			} else if err != nil {
-				errs[i] = refusal.Field(fmt.Sprintf("analysis[%d]", i), "failed its preflight on host %s: %s", c.o.HostID, line(err.Error()))
+				errs[i] = refusal.Field(fmt.Sprintf("analysis[%d]", i), "failed its preflight on host %s: %s", c.o.HostID, text.Line(err.Error()))
 			}
 		})
 	}
@@ -68,12 +70,13 @@ func (p *Prepared) Warnings() []string { return withoutEmpty(slices.Clone(p.warn
 func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []string, err error) {
 	var r statev1.Rollout
 	var template *donav1.StartRolloutRequest
-	if c.variants != nil {
-		if template, err = c.variants.RolloutTemplate(tx, service); errors.Is(err, store.ErrDamaged) {
+	if c.variants.Records != nil {
+		if template, err = c.variants.Records.RolloutTemplate(tx, service); errors.Is(err, store.ErrDamaged) {
 			err = nil // dona store check reports it
 		}
 	}
-	if err = cmp.Or(err, loadOptional(tx, recordKey(service), &r)); !phaseOf(r.State).Live() {
+	err = cmp.Or(err, rollouts.LoadOptional(tx, rollouts.Key(service), &r))
+	if !phaseOf(r.State).Live() {
 		r.Reset()
 	}
 	for _, q := range slices.Concat(template.GetAnalysis(), r.Spec.GetAnalysis()) {

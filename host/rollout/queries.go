@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -18,7 +19,7 @@ func (s State) delayLeft(q Query, at time.Time) time.Duration {
 	if q.initialDelay == 0 || q.firstStep >= len(s.stepsStarted) {
 		return 0
 	}
-	return max(0, fromMS(s.stepsStarted[q.firstStep]).Add(q.initialDelay).Sub(at))
+	return max(0, units.FromMS(s.stepsStarted[q.firstStep]).Add(q.initialDelay).Sub(at))
 }
 
 // applies reports whether the rollout has any use for a new result of q.
@@ -67,7 +68,8 @@ func (s State) measuredToEnd(results []Result) bool {
 // firstResultsPending reports whether the step has just ended and lacks only queries whose
 // final measurement is also their first. That is no reason to hold the rollout yet.
 func (s State) firstResultsPending(missing []Check, now time.Time) bool {
-	if len(missing) == 0 || s.timeUp.IsZero() || slices.ContainsFunc(missing, func(c Check) bool { return !c.pending || c.delayed }) {
+	holds := func(c Check) bool { return !c.effects.Pending || c.delayed }
+	if len(missing) == 0 || s.timeUp.IsZero() || slices.ContainsFunc(missing, holds) {
 		return false
 	}
 	return slices.ContainsFunc(s.Plan.Queries, func(q Query) bool { return now.Sub(s.timeUp) <= q.fresh()-q.interval })
@@ -75,15 +77,16 @@ func (s State) firstResultsPending(missing []Check, now time.Time) bool {
 
 // countBreach counts one breach per measurement, although several ticks and hosts see it.
 func countBreach(failed *statev1.QueryFailures, c Check) *statev1.QueryFailures {
-	if c.Verdict != Breach || c.Began.Sub(fromMS(failed.GetLastMs())) < minRetry {
+	if c.Verdict != Breach || c.Began.Sub(units.FromMS(failed.GetLastMs())) < minRetry {
 		return failed
 	}
-	return &statev1.QueryFailures{Count: failed.GetCount() + 1, LastMs: toMS(c.Began)}
+	return &statev1.QueryFailures{Count: failed.GetCount() + 1, LastMs: units.ToMS(c.Began)}
 }
 
 // queryChecks evaluates the newest result of each query, and returns the updated
 // counts of breaching measurements.
 func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted []*statev1.QueryFailures) {
+	in := s.input(e, now)
 	for i, q := range s.Plan.Queries {
 		var r Result
 		if i < len(e.Results) {
@@ -94,22 +97,21 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 			failed = s.queryFailures[i]
 		}
 		c := q.judge(r, s.ID, s.Step, now)
+		gate, isGate := in.GateCheck(i, c.rule())
 		switch left := s.delayLeft(q, now); {
 		case q.gatesTraffic() && s.inStep() && c.Verdict != Pass:
 			c = c.with(Pass, "skipped by an operator")
-			c.noData = false
+			c.effects.NoData = false
 		case s.Step < q.firstStep:
 			c = c.with(Pass, "skipped until step %d", q.firstStep+1)
 		case left > 0:
 			c = c.with(Missing, "initial delay: %s left", left.Round(time.Second))
 			c.delayed = true
-		case i == s.Plan.compareGate():
-			c = s.adjustComparison(c, e)
-		case q.Provider == sequentialProvider:
-			c = s.waiveWithoutTraffic(s.adjustSequential(c, e), e)
+		case isGate:
+			c = c.from(gate)
 		case s.tooEarly(q, c, now):
-			c = c.waitingFor("the step's data may take %s to appear: %s", q.delay, c.Detail)
-			c.noData = false
+			c = c.with(Missing, "the step's data may take %s to appear: %s", q.delay, c.Detail)
+			c.effects.Waiting, c.effects.NoData = true, false
 		case q.advisory:
 			// The count keeps a transient breach visible in the step's audit entry.
 			if failed = countBreach(failed, c); failed.GetCount() > 0 && !q.once() {
@@ -125,7 +127,7 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 		}
 		if c.Verdict == Missing && !r.runningSince.IsZero() {
 			earlier := "; the last attempt: " + c.Detail
-			if c.pending {
+			if c.effects.Pending {
 				earlier = ""
 			}
 			c.runningSince, c.Detail = r.runningSince, fmt.Sprintf("running on host %s, for at most %s%s", r.runningOn, q.Timeout, earlier)

@@ -3,28 +3,23 @@ package rollout
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // liveIndex lists the services with a live rollout, by the time it began.
 const liveIndex = "rollout/live"
 
-func recordKey(service string) string { return "svc/" + service + "/rollout" }
-func countsKey(service string) string { return "svc/" + service + "/counts" }
-
 const (
 	defaultProvider = "prometheus"
 	defaultTimeout  = 3 * time.Second
-	// sequentialProvider tests the error rate that the built-in gate would
-	// compare; limitField of its config is the bound, in percent.
-	sequentialProvider = "sequential"
-	limitField         = "limit"
 	// keptState is the longest state of a provider that the record keeps, in
 	// bytes. A longer one lives in this process only.
 	keptState = 1 << 10
@@ -60,21 +55,16 @@ func asked(spec *donav1.StartRolloutRequest, i int) *donav1.AnalysisQuery {
 	q := proto.CloneOf(spec.GetAnalysis()[i])
 	q.Provider, q.TimeoutMs = providerOf(q), uint32(timeoutOf(q).Milliseconds())
 	q.HasMinValue = hasMin(q)
-	if limitFromGate(q) {
+	if verdict.TestsErrorLimit(q) {
 		if q.Config == nil {
 			q.Config = &structpb.Struct{}
 		}
 		if q.Config.Fields == nil {
 			q.Config.Fields = map[string]*structpb.Value{}
 		}
-		q.Config.Fields[limitField] = structpb.NewNumberValue(float64(gateOf(spec).limit()) / perPercent)
+		q.Config.Fields[verdict.SequentialLimit] = structpb.NewNumberValue(float64(verdict.LimitOf(spec).BasisPoints()) / units.PerPercent)
 	}
 	return q
-}
-
-// limitFromGate reports whether a query tests the rollout's max_error_percent.
-func limitFromGate(q *donav1.AnalysisQuery) bool {
-	return providerOf(q) == sequentialProvider && q.GetConfig().GetFields()[limitField] == nil
 }
 
 // stateOf reads a record. A record that no Step can act on is an error: a
@@ -83,20 +73,20 @@ func stateOf(r *statev1.Rollout) (State, error) {
 	s := State{
 		ID: r.GetId(), Plan: planOf(r.GetSpec()),
 		Phase: phaseOf(r.GetState()), PausedFrom: phaseOf(r.GetPausedFrom()),
-		Step: int(r.GetStepIndex()), StepStarted: fromMS(r.GetStepStartedMs()),
-		Dwell:    millis(r.GetDwellMs()),
-		LastTick: fromMS(r.GetLastTickMs()), GoneSince: fromMS(r.GetCanaryGoneSinceMs()),
-		Gone:   millis(r.GetCanaryGoneMs()),
+		Step: int(r.GetStepIndex()), StepStarted: units.FromMS(r.GetStepStartedMs()),
+		Dwell:    units.Millis(r.GetDwellMs()),
+		LastTick: units.FromMS(r.GetLastTickMs()), GoneSince: units.FromMS(r.GetCanaryGoneSinceMs()),
+		Gone:   units.Millis(r.GetCanaryGoneMs()),
 		Reason: r.GetReason(), Unverified: r.GetUnverified(),
 
-		unmeasured: millis(r.GetUnmeasuredMs()), stalled: millis(r.GetStalledMs()), timeUp: fromMS(r.GetTimeUpMs()),
+		unmeasured: units.Millis(r.GetUnmeasuredMs()), stalled: units.Millis(r.GetStalledMs()), timeUp: units.FromMS(r.GetTimeUpMs()),
 		awaitingApproval: r.GetAwaitingApproval(), approved: r.GetApproved(),
 		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
 		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(), readyForTests: r.GetReadyForTests(),
-		crashesSince: fromMS(r.GetCrashesSinceMs()), draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),
-		capacity: capacityWait{elapsed: millis(r.GetCapacityWaitMs()), seen: int(r.GetCapacitySeen()), expired: r.GetCapacityWaived()},
+		crashesSince: units.FromMS(r.GetCrashesSinceMs()), draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),
+		capacity: capacityWait{elapsed: units.Millis(r.GetCapacityWaitMs()), seen: int(r.GetCapacitySeen()), expired: r.GetCapacityWaived()},
 	}
 	switch {
 	case s.Phase < Pending || s.Phase > Superseded:
@@ -115,10 +105,10 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r := proto.CloneOf(old)
 	n := d.Next
 	r.State, r.PausedFrom = n.Phase.proto(), n.PausedFrom.proto()
-	r.StepIndex, r.StepStartedMs = uint32(n.Step), toMS(n.StepStarted)
-	r.DwellMs, r.LastTickMs = uint64(n.Dwell.Milliseconds()), toMS(n.LastTick)
-	r.CanaryGoneSinceMs, r.CanaryGoneMs = toMS(n.GoneSince), uint64(n.Gone.Milliseconds())
-	r.Reason, r.Unverified, r.TimeUpMs = n.Reason, n.Unverified, toMS(n.timeUp)
+	r.StepIndex, r.StepStartedMs = uint32(n.Step), units.ToMS(n.StepStarted)
+	r.DwellMs, r.LastTickMs = uint64(n.Dwell.Milliseconds()), units.ToMS(n.LastTick)
+	r.CanaryGoneSinceMs, r.CanaryGoneMs = units.ToMS(n.GoneSince), uint64(n.Gone.Milliseconds())
+	r.Reason, r.Unverified, r.TimeUpMs = n.Reason, n.Unverified, units.ToMS(n.timeUp)
 	r.UnmeasuredMs, r.StalledMs = uint64(n.unmeasured.Milliseconds()), uint64(n.stalled.Milliseconds())
 	r.AwaitingApproval, r.Approved, r.Interrupted = n.awaitingApproval, n.approved, n.interrupted
 	r.ControlSplit, r.KeepSplit, r.Deferred = n.controlSplit, n.keepSplit, n.deferred.proto()
@@ -126,7 +116,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.Crashes, r.StepsStartedMs, r.QueryFailures = n.crashes, n.stepsStarted, n.queryFailures
 	r.CapacityWaitMs, r.CapacitySeen = uint64(n.capacity.elapsed.Milliseconds()), uint32(n.capacity.seen)
 	r.CapacityWaived, r.ReadyForTests = n.capacity.expired, n.readyForTests
-	r.Draw, r.FullShareFailures, r.CrashesSinceMs = n.draw, n.fullShareFailures, toMS(n.crashesSince)
+	r.Draw, r.FullShareFailures, r.CrashesSinceMs = n.draw, n.fullShareFailures, units.ToMS(n.crashesSince)
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
 		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
@@ -143,7 +133,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 			c.runningSince, c.Detail = time.Time{}, "cancelled, because the rollout ended"
 		}
 		r.Analysis = append(r.Analysis, c.proto())
-		r.AnalysisBeganMs = append(r.AnalysisBeganMs, toMS(c.Result.Began))
+		r.AnalysisBeganMs = append(r.AnalysisBeganMs, units.ToMS(c.Result.Began))
 		// A step that has measured nothing yet keeps the state of the one before.
 		if state := c.Result.Took.State; !c.Result.Began.IsZero() {
 			if len(state) > keptState {
@@ -162,26 +152,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 		r.FirstWeightsVersion = cmp.Or(r.FirstWeightsVersion, old.GetWeightsVersion(), revision)
 	}
 	if r.EndedMs = 0; !n.Phase.Live() {
-		r.EndedMs = toMS(now)
+		r.EndedMs = units.ToMS(now)
 	}
 	return r
-}
-
-func millis(ms uint64) time.Duration {
-	return time.Duration(min(ms, math.MaxInt32*1000)) * time.Millisecond
-}
-
-// fromMS and toMS keep the zero time as 0.
-func fromMS(ms int64) time.Time {
-	if ms == 0 {
-		return time.Time{}
-	}
-	return time.UnixMilli(ms)
-}
-
-func toMS(t time.Time) int64 {
-	if t.IsZero() {
-		return 0
-	}
-	return t.UnixMilli()
 }

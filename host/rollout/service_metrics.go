@@ -10,9 +10,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 const (
@@ -110,7 +112,7 @@ func (m *serviceMetrics) readService(tx store.ReadTx, service string) (g gauges,
 	}
 	g.add(infoDesc, 1, service, st.CanaryVariant, st.StableVariant)
 	g.add(stateDesc, 1, service, state)
-	g.add(shareDesc, float64(d.CanaryBasisPoints)/fullShare, service)
+	g.add(shareDesc, float64(d.CanaryBasisPoints)/units.FullShare, service)
 	g.add(alarmDesc, oneIf(st.Alarm != ""), service)
 	verdicts := map[donav1.Verdict]float64{}
 	for _, check := range st.Analysis {
@@ -125,19 +127,19 @@ func (m *serviceMetrics) readService(tx store.ReadTx, service string) (g gauges,
 
 // readVariant labels by role, so that a new release creates no new series.
 func (m *serviceMetrics) readVariant(tx store.ReadTx, g *gauges, service, role, variant string) error {
-	var w statev1.Window
+	w, windowErr := calls.LoadWindow(tx, service, variant)
 	endpoints, err := m.c.o.Service.LegalEndpoints(tx, service, variant)
-	if err := cmp.Or(err, loadOptional(tx, windowKey(service, variant), &w)); err != nil {
+	if err := cmp.Or(err, windowErr); err != nil {
 		return err
 	}
-	calls := sumAfter(&w, m.c.o.WallClock().Unix()-windowSeconds)
+	recent := tally.SumAfter(w, m.c.o.WallClock().Unix()-calls.WindowSeconds)
 	g.add(eligibleDesc, float64(endpoints), service, role)
-	g.add(rateDesc, float64(calls.Requests)/windowSeconds, service, role)
-	if calls.Requests > 0 {
-		g.add(errorsDesc, failures(calls).value(), service, role)
+	g.add(rateDesc, float64(recent.Requests)/calls.WindowSeconds, service, role)
+	if recent.Requests > 0 {
+		g.add(errorsDesc, tally.Failures(recent).Value(), service, role)
 	}
 	for _, percentile := range []float64{50, 95, 99} {
-		if latency := latencyAt(calls, percentile); latency > 0 {
+		if latency := tally.Latency(recent, percentile); latency > 0 {
 			g.add(latencyDesc, latency.Seconds(), service, role, number(percentile))
 		}
 	}

@@ -15,13 +15,17 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Start begins a rollout: PENDING, with all traffic on the stable variant, in
@@ -324,8 +328,8 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, canary, stable string) e
 	}
 	at := slices.IndexFunc(w.GetWeights(), func(v *donav1.VariantWeight) bool { return v.GetVariant() == stable })
 	if at < 0 || w.GetWeights()[at].GetWeight() != 100 {
-		serving := withTraffic(w.GetWeights())
-		advice := "it goes to " + clip(strings.Join(serving, ", "), maxDetail)
+		serving := variants.WithTraffic(w.GetWeights())
+		advice := "it goes to " + text.Clip(strings.Join(serving, ", "), text.MaxLine)
 		if slices.Equal(serving, []string{canary}) {
 			advice = "the canary " + limits.Quote(canary) + " already has it, so there is nothing to roll out"
 		}
@@ -337,7 +341,7 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, canary, stable string) e
 func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rollout, error) {
 	c, id, req, spec := p.c, p.id, p.req, specOf(p.req)
 	service := spec.GetService()
-	now := toMS(tx.Now())
+	now := units.ToMS(tx.Now())
 	r := &statev1.Rollout{
 		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1, PreflightWarnings: p.warnings[:len(spec.Analysis)],
 		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
@@ -347,8 +351,8 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	if err != nil {
 		return nil, err
 	}
-	if c.fleet != nil {
-		if r.StableRegions, err = c.fleet.EligibleRegions(tx, service, s.Plan.Stable); err != nil {
+	if c.variants.Fleet != nil {
+		if r.StableRegions, err = c.variants.Fleet.EligibleRegions(tx, service, s.Plan.Stable); err != nil {
 			return nil, err
 		}
 	}
@@ -358,13 +362,13 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	if err := c.archive(tx, service); err != nil {
 		return nil, err
 	}
-	if err := store.Save(tx, recordKey(service), r); err != nil {
+	if err := store.Save(tx, rollouts.Key(service), r); err != nil {
 		return nil, err
 	}
 	if err := tx.IndexPut(liveIndex, service, uint64(now)); err != nil {
 		return nil, err
 	}
-	if err := c.trackRollout(tx, r, nil); err != nil {
+	if err := c.variants.TrackRollout(tx, r, variants.Ending{}); err != nil {
 		return nil, err
 	}
 	return r, c.o.Audit.Append(tx, service, startEntry(id, req, actor))
@@ -388,7 +392,7 @@ func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.
 	plan := planOf(req)
 	steps := make([]string, len(plan.Steps))
 	for i := range steps {
-		steps[i] = percent(plan.step(i).GetBasisPoints())
+		steps[i] = units.Percent(plan.step(i).GetBasisPoints())
 	}
 	queries := make([]string, len(req.GetAnalysis()))
 	for i, q := range req.GetAnalysis() {
@@ -397,7 +401,7 @@ func startEntry(id string, req *donav1.StartRolloutRequest, actor string) audit.
 	detail := map[string]string{
 		"id": id, "canary": req.GetCanaryVariant(), "stable": req.GetStableVariant(),
 		"steps": audit.Value(steps), "step_seconds": fmt.Sprint(req.GetStepSeconds()),
-		"max_error_percent": percent(gateOf(req).limit()), "min_requests": fmt.Sprint(req.GetMinRequests()),
+		"max_error_percent": units.Percent(verdict.LimitOf(req).BasisPoints()), "min_requests": fmt.Sprint(req.GetMinRequests()),
 		"queries": audit.Value(queries),
 	}
 	maps.Copy(detail, limits.RolloutDetail(req))

@@ -9,6 +9,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -20,7 +25,7 @@ import (
 // says so: what was not measured, or too long ago, is MISSING.
 func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutStatus, error) {
 	var r statev1.Rollout
-	version, err := store.Load(tx, recordKey(service), &r)
+	version, err := store.Load(tx, rollouts.Key(service), &r)
 	if err != nil || version == 0 {
 		return nil, err
 	}
@@ -41,17 +46,18 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		}
 		e = current.evidence
 	}
-	counts, open := e.counts(), e.Traffic.canaryOpen
+	in := s.input(e, tx.Now())
+	counts, open := e.counts(), in.Traffic.CanaryOpen
 	st := &donav1.RolloutStatus{
 		Service: service, Id: s.ID, CanaryVariant: s.Plan.Canary, StableVariant: s.Plan.Stable,
 		State: s.Phase.proto(), StepIndex: uint32(s.Step), Steps: s.Plan.Steps,
 		StepStartedUnix: r.GetStepStartedUnixMs() / 1000, DwellMs: uint64(max(0, s.Dwell-s.unmeasured).Milliseconds()),
 		CanaryRequests: counts.Requests, CanaryErrors: counts.Errors, CanaryCrashes: s.crashes,
-		CanaryAbandoned: total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.waiting(0), CanaryStreams: open.streams(),
+		CanaryAbandoned: tally.Total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.Waiting(0), CanaryStreams: open.Streams(),
 		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(), Automatic: r.GetSpec().GetAuto(),
 	}
-	if update := e.fleet.update; update != nil {
-		st.TrafficBasisPoints = rolling.Pods{Canary: e.Endpoints, Stable: e.fleet.stableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.share())
+	if update := e.fleet.Update; update != nil {
+		st.TrafficBasisPoints = rolling.Pods{Canary: e.Endpoints, Stable: e.fleet.StableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.share())
 	}
 	for i := range min(len(r.GetSpec().GetSchedule()), len(s.Plan.Steps)) {
 		step := s.Plan.step(i)
@@ -65,14 +71,16 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if s.Phase == Promoted {
 		st.StepPercent = 100
 	}
-	if s.Phase.Live() && !r.GetSpec().GetNoTraffic() && (!s.inStep() || s.share() > 0) {
-		st.RequestsNeeded = s.Plan.Gate.Needs(Counts{Requests: e.Counts.Requests + open.streams()})
+	if s.Phase.Live() {
+		st.RequestsNeeded = in.RequestsNeeded()
 	}
-	if s.Phase.Live() && !s.Plan.minimumPerStep() {
-		st.RequestsNeeded = s.requestsLacking(s.assessment(e), e)
+	if s.Phase == Progressing {
+		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
 	}
-	st.SecondsLeft, st.Difference = uint32(s.timeToPromotion(e).Seconds()), differenceOf(r)
-	if st.Alarm != "" && s.inStep() && s.deferred == 0 && st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0 {
+	st.Difference = differenceOf(r)
+	unreported := st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0
+	evaluating := s.inStep() && s.deferred == 0
+	if st.Alarm != "" && evaluating && unreported {
 		st.Alarm += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
 	}
 	for i, q := range s.Plan.Queries {
@@ -82,20 +90,18 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		st.Analysis = append(st.Analysis, check.proto())
 	}
 	switch {
-	case s.inStep() && s.deferred == 0:
-		for _, check := range s.trafficChecks(e, tx.Now()) {
+	case evaluating:
+		for _, check := range trafficChecks(in) {
 			st.Analysis = append(st.Analysis, check.proto())
 		}
 	case len(r.GetBuiltinChecks()) > 0:
 		st.Analysis = append(st.Analysis, r.GetBuiltinChecks()...)
 	case s.Phase == Promoted && !s.Unverified && s.StepStarted.IsZero(): // a switch has no checks
-	case s.Plan.compareGate() >= 0:
-		st.Analysis = append(st.Analysis, s.explicitLimitsCheck(e).proto())
 	default:
-		st.Analysis = append(st.Analysis, s.waiveWithoutTraffic(s.Plan.Gate.Judge(counts), e).proto())
+		st.Analysis = append(st.Analysis, Check{}.from(in.IdleCheck()).proto())
 	}
-	if s.Phase == Aborted && c.fleet != nil {
-		if st.CanaryFlags, err = c.fleet.FlagsRoutingTo(tx, service, s.Plan.Canary); err != nil {
+	if s.Phase == Aborted && c.variants.Fleet != nil {
+		if st.CanaryFlags, err = c.variants.Fleet.FlagsRoutingTo(tx, service, s.Plan.Canary); err != nil {
 			return nil, err
 		}
 	}
@@ -103,7 +109,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		queries, _ := s.queryChecks(e, tx.Now())
 		st.Reason = s.waitingFor(queries, e)
 	}
-	if r.GetVerifyAfterUnix() != 0 && s.withdrawnShare > maxComparableShare {
+	if r.GetVerifyAfterUnix() != 0 && s.withdrawnShare > verdict.MaxComparableShare {
 		st.Reason += "; verifying that " + s.Plan.Stable + " can serve"
 	}
 	return st, nil
@@ -119,7 +125,7 @@ func shown(r *statev1.Rollout, s State, i int, q Query, now time.Time) *donav1.A
 		return bounded(c.proto(), q)
 	}
 	result := proto.CloneOf(r.GetAnalysis()[i])
-	began := fromMS(r.GetAnalysisBeganMs()[i])
+	began := units.FromMS(r.GetAnalysisBeganMs()[i])
 	if age := now.Sub(began); s.inStep() && s.deferred == 0 && !q.once() && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
 		result.Verdict = donav1.Verdict_VERDICT_MISSING
 		result.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
@@ -154,7 +160,7 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 		fmt.Fprintf(&b, "%s; ", s.Reason)
 	}
 	left := s.timeLeft()
-	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), percent(s.share()),
+	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), units.Percent(s.share()),
 		(s.Dwell - s.unmeasured).Round(100*time.Millisecond), s.Plan.durationWithDelay(s.Step), left.Round(100*time.Millisecond))
 	if s.Phase == Paused {
 		b.WriteString(" (timer stopped)")
@@ -173,11 +179,11 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	if s.controlSplit {
 		b.WriteString("; traffic is split evenly to compare with stable")
 	}
-	if n := e.fleet.disconnected; n > 0 {
+	if n := e.fleet.Disconnected; n > 0 {
 		fmt.Fprintf(&b, "; canary endpoints recently lost, possibly crashed: %d", n)
 	}
 	if !s.GoneSince.IsZero() {
 		fmt.Fprintf(&b, "; no eligible endpoint of %s for %s", s.Plan.Canary, s.Gone.Round(100*time.Millisecond))
 	}
-	return clip(b.String()+e.fleet.crashNote(), 2*maxReason)
+	return text.Clip(b.String()+e.fleet.CrashNote(), 2*maxReason)
 }

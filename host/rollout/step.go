@@ -6,23 +6,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-const (
-	// maxTick is the most dwell one tick adds: a host that was away, or a clock
-	// that stepped, serves no more than that.
-	maxTick = 2 * time.Second
-	// goneBeats is how many heartbeats a canary may be without a legal endpoint.
-	goneBeats = 3
-	// restartBeats replaces goneBeats for a canary that left gracefully.
-	restartBeats = 24
-	// maxOutage is the longest gap between ticks after which earlier reports still
-	// describe the canary.
-	maxOutage = 10 * time.Second
-	// maxReason bounds the line that says what a rollout waits for, in bytes.
-	maxReason = 1 << 10
-)
+// maxReason bounds the line that says what a rollout waits for, in bytes.
+const maxReason = 1 << 10
 
 // State is a rollout between two ticks. Times are of the store's clock.
 type State struct {
@@ -62,19 +53,19 @@ func (s State) inStep() bool {
 }
 
 // Percent is the canary's share of the traffic in this state, rounded down.
-func (s State) Percent() uint32 { return s.share() / perPercent }
+func (s State) Percent() uint32 { return s.share() / units.PerPercent }
 
 // share is the canary's share of the traffic in basis points.
 func (s State) share() uint32 {
 	switch {
 	case s.Phase == Promoted:
-		return fullShare
+		return units.FullShare
 	case s.reinstated:
-		return min(s.withdrawnShare, fullShare-trialShare)
+		return min(s.withdrawnShare, units.FullShare-trialShare)
 	case !s.inStep(), s.deferred != 0 && !s.keepSplit:
 		return 0
 	case s.controlSplit:
-		return controlShare
+		return verdict.ControlShare
 	default:
 		return s.Plan.step(s.Step).GetBasisPoints()
 	}
@@ -97,7 +88,7 @@ type Evidence struct {
 	Results   []Result // the newest of each query, in the plan's order; may be short
 	Traffic   Traffic
 
-	fleet fleet
+	fleet verdict.Fleet // Endpoints and Heartbeat override its fields
 }
 
 // Decision is what Step decided. With Event None and Refused empty, Next
@@ -128,10 +119,10 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		return d
 	}
 	if s.inStep() && s.deferred == 0 {
-		s.interrupted = (s.interrupted || now.Sub(s.LastTick) > maxOutage) && e.Traffic.quiet()
+		s.interrupted = (s.interrupted || now.Sub(s.LastTick) > verdict.MaxOutage) && e.traffic().Quiet()
 		d.Next.interrupted = s.interrupted
 		d.Checks, d.Next.queryFailures = s.queryChecks(e, now)
-		d.Checks = append(d.Checks, s.trafficChecks(e, now)...)
+		d.Checks = append(d.Checks, trafficChecks(s.input(e, now))...)
 	} else if s.Phase.Live() && !s.inStep() && slices.ContainsFunc(s.Plan.Queries, func(q Query) bool { return q.when == beforeTraffic }) {
 		d.Checks, d.Next.queryFailures = s.queryChecks(e, now)
 	}
@@ -141,8 +132,8 @@ func Step(s State, e Evidence, now time.Time) Decision {
 	}
 
 	n := &d.Next
-	served := min(maxTick, max(0, now.Sub(s.LastTick)))
-	if e.fleet.update.GetScaledToZero() {
+	served := min(verdict.MaxTick, max(0, now.Sub(s.LastTick)))
+	if e.fleet.Update.GetScaledToZero() {
 		served = 0
 	}
 	n.LastTick = now
@@ -154,14 +145,17 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		d.prepare(e, served, now)
 	default:
 		n.countGone(e.Endpoints > 0, served, now)
-		if e.fleet.stableDown && s.Plan.excusesSharedFaults() {
-			n.Gone = 0 // a shared outage
+		in := n.input(e, now)
+		if in.SharesAbsence() {
+			n.Gone = 0
 		}
-		n.noteCrashes(e.fleet, now)
-		if !d.breached(e) && !d.obtainBaseline(now) && s.Phase != Paused {
-			if d.progress(s, e, served, now); d.Event == None {
-				d.redraw(e, now)
-			}
+		n.noteCrashes(e.fleet.Crashes, in.SharesCrashes(), now)
+		if d.breached(e, now) || d.obtainBaseline(in) || s.Phase == Paused {
+			break
+		}
+		d.progress(s, e, served, now)
+		if d.Event == None {
+			d.redraw(e, now)
 		}
 	}
 	return d
@@ -170,12 +164,12 @@ func Step(s State, e Evidence, now time.Time) Decision {
 // progress counts a tick of a step without a breach, and advances if it is done.
 func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.Time) {
 	n := &d.Next
-	if e.Traffic.warmupLeft > 0 {
+	if e.traffic().WarmupLeft > 0 {
 		served = 0 // neither the step's timer nor its deadline runs
 	}
 	d.Missing = missing(d.Checks, e)
 	lacking := withoutRunning(d.Missing)
-	unmeasured := e.Endpoints == 0 || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.noData })
+	unmeasured := e.Endpoints == 0 || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.effects.NoData })
 	if s.Phase == Progressing {
 		n.Dwell += served
 		if unmeasured {
@@ -184,7 +178,7 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 	}
 	n.noteTimeUp(now)
 	blocked := s.Phase == Holding && slices.ContainsFunc(lacking, func(c Check) bool { return !c.delayed })
-	if (blocked || unmeasured) && d.stall(e, served, clip(listMissing(d.Missing), maxReason)) {
+	if (blocked || unmeasured) && d.stall(e, served, text.Clip(listMissing(d.Missing), maxReason)) {
 		return
 	}
 	switch {
@@ -194,15 +188,15 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 		}
 	case n.firstResultsPending(lacking, now):
 	case len(lacking) > 0 && n.Dwell >= s.Plan.durationWithDelay(s.Step):
-		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+clip(listMissing(d.Missing), maxReason))
+		d.move(Held, Holding, "evidence", "the step duration has elapsed, but evidence is missing: "+text.Clip(listMissing(d.Missing), maxReason))
 	case n.timeLeft() > 0, len(d.Missing) > 0, !n.measuredToEnd(e.Results):
-	case s.retriesFullShare(e.Traffic):
+	case s.input(e, now).RetriesFullShare():
 		d.begin(s.Step, now, "baseline", "no difference at 50%; repeating the step with its full share")
 	case s.Plan.step(s.Step).GetApproval() && !s.approved:
 		d.move(WasPaused, Paused, "approval", "awaiting approval")
 		n.PausedFrom, n.awaitingApproval = Progressing, true
 	case s.last():
-		reason, unverified := s.promotionReason(e)
+		reason, unverified := s.input(e, now).PromotionReason()
 		d.Verified, n.Unverified = !unverified, unverified
 		d.move(Promote, Promoted, "dwell", reason)
 	case d.awaitCapacity(e, served):
@@ -217,11 +211,12 @@ func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
 	n := &d.Next
 	n.stalled += elapsed
 	_, short := n.capacityCheck(e)
+	neverGrew, neverStarted := short && e.fleet.NeverHealthy, n.Phase == Pending && e.Endpoints == 0
 	to := Aborted
 	switch {
 	case n.stalled < n.Plan.deadline():
 		return false
-	case n.Plan.spec.GetAuto() && (short && e.fleet.neverHealthy || n.Phase == Pending && e.Endpoints == 0):
+	case n.Plan.spec.GetAuto() && (neverGrew || neverStarted):
 		to = RolledBack
 	case !n.Plan.spec.GetAbortOnDeadline():
 		return false
@@ -232,8 +227,8 @@ func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
 
 // obtainBaseline restarts the step with half of the traffic on stable if a check
 // cannot be decided without it. A paused rollout stays paused.
-func (d *Decision) obtainBaseline(now time.Time) bool {
-	i := slices.IndexFunc(d.Checks, func(c Check) bool { return c.needsBaseline })
+func (d *Decision) obtainBaseline(in *verdict.Input) bool {
+	i := slices.IndexFunc(d.Checks, func(c Check) bool { return c.effects.NeedsBaseline })
 	if i < 0 {
 		return false
 	}
@@ -243,22 +238,20 @@ func (d *Decision) obtainBaseline(now time.Time) bool {
 		to, n.PausedFrom = Paused, Progressing
 	}
 	d.move(Stepped, to, "baseline", "repeating the step at 50% to compare with stable: "+d.Checks[i].Detail)
-	d.newStep(n.Step, now)
+	d.newStep(n.Step, in.Now)
 	n.controlSplit = true
-	if n.fullShareFailures++; i != n.Plan.compareGate() {
-		n.fullShareFailures = 0 // other checks are decided at 50%
-	}
+	n.fullShareFailures = in.CountFullShareFailure(i)
 	return true
 }
 
 // noteCrashes restarts the step's timer after a crash, because the canary must survive a whole
-// step. With the compare gate, crashes are forgotten while an outage keeps stable down too.
-func (s *State) noteCrashes(f fleet, now time.Time) {
-	shared := s.Plan.compareGate() >= 0 && f.stableDown && f.stableCrashed && (f.crashes > s.crashes || f.disconnected > 0)
-	if shared || f.crashes > s.crashes {
+// step. Crashes that it shares with stable are forgotten.
+func (s *State) noteCrashes(crashes uint32, shared bool, now time.Time) {
+	if shared || crashes > s.crashes {
 		s.timeUp, s.unmeasured = time.Time{}, s.Dwell
 	}
-	if s.crashes = f.crashes; shared {
+	s.crashes = crashes
+	if shared {
 		s.crashes, s.crashesSince = 0, now
 	}
 }
@@ -274,35 +267,33 @@ func (s *State) countGone(present bool, served time.Duration, now time.Time) {
 	}
 }
 
-// breached rolls back if a check breached, or the canary keeps crashing or is gone.
-func (d *Decision) breached(e Evidence) bool {
-	n := d.Next
-	beats := goneBeats
-	if n.GoneSince.Sub(e.fleet.drained) <= maxTick+goneBeats*e.Heartbeat {
-		beats = restartBeats
-	}
-	maxGone, period := time.Duration(beats)*e.Heartbeat, fmt.Sprintf("%d heartbeats", beats)
-	if e.fleet.update != nil && (beats == restartBeats || n.crashes == 0) { // a replacement pod may need a new node
-		maxGone = max(maxGone, n.Plan.deadline())
-		period = maxGone.String()
-	}
-	switch i := firstBreach(d.Checks); {
-	case i >= 0:
+// breached rolls back if a check breached, or the canary's endpoints fail.
+func (d *Decision) breached(e Evidence, now time.Time) bool {
+	in := d.Next.input(e, now)
+	cause, reason := in.FleetBreach()
+	if i := firstBreach(d.Checks); i >= 0 {
 		c := d.Checks[i]
 		d.Decisive = &c
-		reason := c.Detail + timeoutAdvice(c, e.Traffic) + reportedBy(c, e.Traffic)
-		if i != n.Plan.compareGate() { // whose detail is a complete sentence
-			reason = c.Name + ": " + reason
-		}
-		d.withdraw(RolledBack, e, "breach", reason)
-	case n.crashes > n.Plan.maxCrashes():
-		d.withdraw(RolledBack, e, "crashes", fmt.Sprintf("crashes of %s during the rollout: %d (limit %d)", n.Plan.Canary, n.crashes, n.Plan.maxCrashes())+e.fleet.crashNote())
-	case !n.GoneSince.IsZero() && n.Gone >= maxGone:
-		d.withdraw(RolledBack, e, "canary gone", fmt.Sprintf("no eligible endpoint of %s for %s", n.Plan.Canary, period)+e.fleet.crashNote())
-	default:
-		return false
+		cause, reason = "breach", in.BreachReason(i, c.rule())
 	}
-	return true
+	if cause != "" {
+		d.withdraw(RolledBack, e, cause, reason)
+	}
+	return cause != ""
+}
+
+// redraw draws new cohorts if the rules call for that.
+func (d *Decision) redraw(e Evidence, now time.Time) {
+	n := &d.Next
+	var checks []verdict.Check
+	for _, c := range d.Checks {
+		checks = append(checks, c.rule())
+	}
+	draw, reason := n.input(e, now).NextDraw(checks)
+	n.draw = draw
+	if reason != "" {
+		d.move(redrawn, n.Phase, "evidence", reason)
+	}
 }
 
 // withdraw ends the rollout as RolledBack or Aborted. If stable cannot take the
@@ -316,22 +307,22 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 		n.withdrawnShare = n.share()
 	}
 	if n.gated() {
-		e.Endpoints, e.fleet.canaryInUse = 0, false // it may not serve in place of stable
-	} else if e.fleet.stableDown {
-		n.withdrawnShare = fullShare // by failover
+		e.Endpoints, e.fleet.CanaryInUse = 0, false // it may not serve in place of stable
+	} else if e.fleet.StableDown {
+		n.withdrawnShare = units.FullShare // by failover
 	}
-	if e.fleet.stableBroken && e.Op == NoOp {
+	if e.fleet.StableBroken && e.Op == NoOp {
 		return
 	}
 	if n.deferred != 0 && !n.keepSplit {
 		// Stable may have been fixed since it last failed. Verification will tell.
-		e.fleet.stableBroken, e.Traffic = false, Traffic{}
+		e.fleet.StableBroken, e.Traffic = false, Traffic{}
 	}
 	// An operator can always end a rollout that has nothing left to serve with.
 	useful := n.Phase != Aborted && (e.canaryServes() || n.fallback != "" || n.inStep() && e.Op == NoOp)
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
-		keep := n.inStep() && e.Endpoints > 0 && e.Traffic.stableFailing()
+		keep := n.inStep() && e.Endpoints > 0 && e.traffic().OnlyStableFails()
 		if n.deferred != to || n.keepSplit != keep || n.reinstated {
 			d.move(Held, Holding, "stable unavailable", reason)
 			n.deferred, n.keepSplit = to, keep
@@ -368,27 +359,8 @@ func (d *Decision) newStep(step int, now time.Time) {
 	n.awaitingApproval, n.approved, n.controlSplit = false, false, false
 	n.readyForTests = false
 	if len(n.stepsStarted) == step {
-		n.stepsStarted = append(slices.Clip(n.stepsStarted), toMS(now))
+		n.stepsStarted = append(slices.Clip(n.stepsStarted), units.ToMS(now))
 	}
-}
-
-// trafficChecks are the built-in checks as they apply to this rollout.
-func (s State) trafficChecks(e Evidence, now time.Time) []Check {
-	checks := s.builtinChecks(e, now)
-	for i, c := range checks {
-		checks[i] = s.waiveWithoutTraffic(c, e)
-	}
-	return checks
-}
-
-// waiveWithoutTraffic passes an undecided check of the callers' reports if the service is
-// declared to get no requests. A breach still counts.
-func (s State) waiveWithoutTraffic(c Check, e Evidence) Check {
-	if !s.Plan.spec.GetNoTraffic() || c.Verdict != Missing || c.needsBaseline && e.Counts.Errors > 0 {
-		return c
-	}
-	c.needsBaseline = false
-	return c.with(Pass, "no requests are required")
 }
 
 func firstBreach(checks []Check) int {
@@ -405,9 +377,9 @@ func missing(checks []Check, e Evidence) []Check {
 		}
 	}
 	if e.Endpoints == 0 {
-		out = append(out, Check{Name: "canary endpoint", Provider: gateProvider, Verdict: Missing, Detail: "the canary has no eligible endpoint"})
-	} else if n := e.fleet.disconnected; n > 0 {
-		out = append(out, Check{Name: "canary endpoint", Provider: gateProvider, Verdict: Missing, Detail: fmt.Sprintf("%d recently lost, possibly crashed", n)})
+		out = append(out, Check{Name: "canary endpoint", Provider: verdict.Provider, Verdict: Missing, Detail: "the canary has no eligible endpoint"})
+	} else if n := e.fleet.Disconnected; n > 0 {
+		out = append(out, Check{Name: "canary endpoint", Provider: verdict.Provider, Verdict: Missing, Detail: fmt.Sprintf("%d recently lost, possibly crashed", n)})
 	}
 	return out
 }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -40,7 +41,7 @@ func (c *Controller) recordStep(tx store.Tx, service string, s *scene, d Decisio
 	}
 	var record pluginv1.RolloutRecord
 	req, err := c.stepRequest(tx, service, s.record, s.counts)
-	if err := cmp.Or(err, loadOptional(tx, stepsKey(service, s.state.ID), &record)); err != nil {
+	if err := cmp.Or(err, rollouts.LoadOptional(tx, stepsKey(service, s.state.ID), &record)); err != nil {
 		return err
 	}
 	req.StepPercent, req.ReplayUntil, req.DryRun = s.state.Percent(), timestamppb.New(c.o.WallClock()), true
@@ -66,7 +67,7 @@ func (c *Controller) Records(tx store.ReadTx, service string) (*pluginv1.Rollout
 			continue
 		}
 		record, recorded := &pluginv1.RolloutRecord{}, map[uint32]bool{}
-		err = cmp.Or(err, loadOptional(tx, stepsKey(service, past.Status.Id), record))
+		err = cmp.Or(err, rollouts.LoadOptional(tx, stepsKey(service, past.Status.Id), record))
 		for _, step := range record.Steps {
 			recorded[step.Request.GetStepIndex()] = true
 		}

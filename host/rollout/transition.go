@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -19,11 +20,11 @@ type Transition struct {
 
 // announce reports a transition inside the transaction that writes it.
 func (c *Controller) announce(tx store.Tx, service string, s *scene, d Decision, next *statev1.Rollout, actor string) error {
-	if err := tx.IndexPut(recentIndex, service, uint64(toMS(s.now))); err != nil || c.o.Changed == nil {
+	if err := tx.IndexPut(recentIndex, service, uint64(units.ToMS(s.now))); err != nil || c.o.Changed == nil {
 		return err
 	}
-	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.share()) / perPercent}
-	t.NextPercent = float64(d.Next.share()) / perPercent
+	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.share()) / units.PerPercent}
+	t.NextPercent = float64(d.Next.share()) / units.PerPercent
 	if d.Next.deferred != 0 {
 		t.Alarm = d.Next.alarm()
 	}

@@ -8,11 +8,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // CheckStart refuses a request that no state could make right. It looks at
@@ -68,8 +69,8 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		if err := cmp.Or(checkInterval(at, q, req), checkWhen(at, q), checkPlaceholders(at, q)); err != nil {
 			return err
 		}
-		if p := gateOf(req).limit(); limitFromGate(q) && (p == 0 || p > 99*perPercent) {
-			return refusal.Field(at+".config", "has no limit, and a max_error_percent of %s cannot be tested: set config.limit, or an error limit between 0.01 and 99", percent(p))
+		if p := verdict.LimitOf(req).BasisPoints(); verdict.TestsErrorLimit(q) && (p == 0 || p > 99*units.PerPercent) {
+			return refusal.Field(at+".config", "has no limit, and a max_error_percent of %s cannot be tested: set config.limit, or an error limit between 0.01 and 99", units.Percent(p))
 		}
 		if first, taken := names[q.GetName()]; taken {
 			return refusal.Field(at+".name", "%s is already used by analysis[%d]: names must be unique", limits.Quote(q.GetName()), first)
@@ -86,7 +87,7 @@ func checkInterval(at string, q *donav1.AnalysisQuery, req *donav1.StartRolloutR
 		return refusal.Field(at+".interval_seconds", "must be at most %d, got %d", limits.MaxQueryIntervalSeconds, n)
 	}
 	for step := int(q.GetSkipSteps()); step < len(plan.Steps); step++ {
-		if d := plan.duration(step); seconds(n) > d {
+		if d := plan.duration(step); units.Seconds(n) > d {
 			return refusal.Field(at+".interval_seconds", "is %d, but step %d lasts only %s: shorten the interval", n, step+1, d)
 		}
 	}

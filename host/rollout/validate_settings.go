@@ -4,16 +4,17 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/querylint"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -50,10 +51,10 @@ func checkSchedule(req *donav1.StartRolloutRequest) error {
 	for i, step := range schedule {
 		at, share := fmt.Sprintf("schedule[%d]", i), step.GetBasisPoints()
 		if i > 0 && share <= schedule[i-1].GetBasisPoints() {
-			return refusal.Field(at+".basis_points", "is %s%% after %s%%: steps must be strictly increasing", percent(share), percent(schedule[i-1].GetBasisPoints()))
+			return refusal.Field(at+".basis_points", "is %s%% after %s%%: steps must be strictly increasing", units.Percent(share), units.Percent(schedule[i-1].GetBasisPoints()))
 		}
-		if share > fullShare || i == len(schedule)-1 && share != fullShare {
-			return refusal.Field(at+".basis_points", "is %s%%: steps must end at 100%%", percent(share))
+		if share > units.FullShare || i == len(schedule)-1 && share != units.FullShare {
+			return refusal.Field(at+".basis_points", "is %s%%: steps must end at 100%%", units.Percent(share))
 		}
 		if err := checkAtMost(upperBound{at + ".seconds", step.GetSeconds(), limits.MaxStepSeconds}); err != nil {
 			return err
@@ -92,7 +93,7 @@ func checkLimits(s limits.RolloutSetting) error {
 
 // checkGates validates the settings of the built-in checks.
 func checkGates(req *donav1.StartRolloutRequest) error {
-	if err := checkAtMost(upperBound{"max_error_fraction", req.GetMaxErrorFraction(), min(perPercent-1, fullShare-req.GetMaxErrorPercent()*perPercent)}); err != nil {
+	if err := checkAtMost(upperBound{"max_error_fraction", req.GetMaxErrorFraction(), min(units.PerPercent-1, units.FullShare-req.GetMaxErrorPercent()*units.PerPercent)}); err != nil {
 		return err
 	}
 	for _, s := range limits.RolloutSettings(req) {
@@ -106,7 +107,7 @@ func checkGates(req *donav1.StartRolloutRequest) error {
 	if err := checkStatuses("success_statuses", req.GetSuccessStatuses(), nil); err != nil {
 		return err
 	}
-	return checkStatuses("failure_statuses", req.GetFailureStatuses(), classifierOf(req).success)
+	return checkStatuses("failure_statuses", req.GetFailureStatuses(), calls.StatusesOf(req).Success)
 }
 
 func checkStatuses(field string, statuses []string, overridden []limits.StatusRange) error {
@@ -134,7 +135,7 @@ func checkTolerances(at string, q *donav1.AnalysisQuery, steps int) error {
 		{at + ".skip_steps", q.GetSkipSteps(), uint32(steps - 1)},
 	}
 	for _, b := range bounds {
-		if b.value > 0 && providerOf(q) == sequentialProvider {
+		if b.value > 0 && providerOf(q) == verdict.SequentialProvider {
 			return refusal.Field(b.field, "is not supported for the sequential provider, which replaces the error gate")
 		}
 	}
@@ -143,7 +144,7 @@ func checkTolerances(at string, q *donav1.AnalysisQuery, steps int) error {
 
 // checkWhen rejects settings that contradict when a check runs, or that it is advisory.
 func checkWhen(at string, q *donav1.AnalysisQuery) error {
-	switch when, sequential := q.GetWhen(), providerOf(q) == sequentialProvider; {
+	switch when, sequential := q.GetWhen(), providerOf(q) == verdict.SequentialProvider; {
 	case when != continuous && when != eachStep && when != beforeTraffic:
 		return refusal.Field(at+".when", "must be WHEN_EACH_STEP, WHEN_BEFORE_TRAFFIC or unset, got %d", when)
 	case sequential && when != continuous:
@@ -202,21 +203,13 @@ func checkRoutes(routes []*donav1.Route) error {
 	return nil
 }
 
-// decidesWithoutTraffic reports whether a rollout has a check or an approval that needs no requests.
-func decidesWithoutTraffic(req *donav1.StartRolloutRequest) bool {
-	decides := func(q *donav1.AnalysisQuery) bool {
-		return !q.GetAdvisory() && providerOf(q) != sequentialProvider && !comparison.IsGate(q)
-	}
-	return slices.ContainsFunc(req.GetAnalysis(), decides) || slices.ContainsFunc(req.GetSchedule(), (*donav1.RolloutStep).GetApproval)
-}
-
 // checkNoTraffic rejects a rollout that would be recorded as verified without any evidence.
 func checkNoTraffic(req *donav1.StartRolloutRequest) error {
 	switch {
 	case !req.GetNoTraffic():
 	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
 		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
-	case !decidesWithoutTraffic(req) && !comparison.Selected(req):
+	case !verdict.DecidesWithoutTraffic(req) && !comparison.Selected(req):
 		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; to promote on health alone, also set gate: compare")
 	}
 	return nil
@@ -247,14 +240,14 @@ func checkWeights(req *donav1.SetWeightsRequest) error {
 		if seen[s.GetVariant()] {
 			return refusal.Field(at+".variant", "%s is listed twice", limits.Quote(s.GetVariant()))
 		}
-		if err := checkAtMost(upperBound{at + ".basis_points", s.GetBasisPoints(), fullShare}); err != nil {
+		if err := checkAtMost(upperBound{at + ".basis_points", s.GetBasisPoints(), units.FullShare}); err != nil {
 			return err
 		}
 		seen[s.GetVariant()] = true
 		sum += s.GetBasisPoints()
 	}
-	if sum != fullShare {
-		return refusal.Field("shares", "must add up to 100%%, got %s%%", percent(sum))
+	if sum != units.FullShare {
+		return refusal.Field("shares", "must add up to 100%%, got %s%%", units.Percent(sum))
 	}
 	return nil
 }

@@ -1,185 +1,118 @@
 package rollout
 
 import (
-	"cmp"
-	"errors"
-	"slices"
-	"time"
+	"context"
 
-	"github.com/dodona-project/dodona/host/internal/domain/processes"
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
+// This file connects the controller to package variants, which has the lifecycle of variants.
+
 // DefaultStandbySeconds applies to a template with auto and without standby_seconds.
-const DefaultStandbySeconds = 600
+const DefaultStandbySeconds = variants.DefaultStandbySeconds
 
-const (
-	waiting  = statev1.VariantRecord_STAGE_WAITING
-	retiring = statev1.VariantRecord_STAGE_RETIRING
-	retired  = statev1.VariantRecord_STAGE_RETIRED
-
-	noOutcome = donav1.VariantStatus_OUTCOME_UNSPECIFIED
-	promoted  = donav1.VariantStatus_OUTCOME_PROMOTED
-)
-
-var outcomeOfPhase = map[Phase]donav1.VariantStatus_Outcome{
-	Promoted: promoted, RolledBack: donav1.VariantStatus_OUTCOME_ROLLED_BACK,
-	Aborted: donav1.VariantStatus_OUTCOME_ABORTED, Superseded: donav1.VariantStatus_OUTCOME_SUPERSEDED,
-}
-
-// variantStore is the optional part of a Service that automatic rollouts and retirement
-// require. The host's service plane implements it.
-type variantStore interface {
-	fleetReader
-	VariantHistory(tx store.ReadTx, service string) (*statev1.VariantHistory, error)
-	PutVariantHistory(tx store.Tx, service string, history *statev1.VariantHistory) error
-	PendingVariants(tx store.ReadTx) (services []string, err error)
-	RolloutTemplate(tx store.ReadTx, service string) (*donav1.StartRolloutRequest, error)
-	Variants(tx store.ReadTx, service string) ([]string, error)
-}
-
-// history records the lifecycle of a service's variants, oldest first.
-type history struct{ *statev1.VariantHistory }
-
-func (c *Controller) editVariants(tx store.Tx, service string, edit func(history)) error {
-	if c.variants == nil {
-		return nil
+func newVariantManager(c *Controller) *variants.Manager {
+	o := c.o
+	fleet, _ := o.Service.(variants.Fleet)
+	records, _ := o.Service.(variants.Records)
+	return &variants.Manager{
+		Store: o.Store, Service: o.Service, Fleet: fleet, Records: records, Rollouts: actions{c}, Audit: o.Audit,
+		Actor: "host:" + o.HostID, Heartbeat: o.Heartbeat, WallClock: o.WallClock,
+		CheckIdle: o.CheckIdle, LastRestore: o.LastRestore, Heard: o.Heard, UnconfirmedCallers: o.UnconfirmedCallers,
 	}
-	h, err := c.variants.VariantHistory(tx, service)
-	if err != nil {
-		return err
-	}
-	watched := slices.ContainsFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.FailingSuccessor != "" })
-	if edit(history{h}); watched {
-		if err := c.endOrphanedTrial(tx, service, history{h}); err != nil {
-			return err
-		}
-	}
-	return c.variants.PutVariantHistory(tx, service, h)
-}
-
-func (h history) index(variant string) int {
-	return slices.IndexFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.Variant == variant })
-}
-
-// keep cancels whatever is planned for a variant, and its retirement. It adds an unknown one.
-func (h history) keep(variant string) *statev1.VariantRecord {
-	i := h.index(variant)
-	if i < 0 {
-		i, h.Variants = len(h.Variants), append(h.Variants, nil)
-	}
-	old := h.Variants[i]
-	h.Variants[i] = &statev1.VariantRecord{
-		Variant: variant, Outcome: old.GetOutcome(), RolloutId: old.GetRolloutId(), Rolling: old.GetRolling(), Image: old.GetImage(),
-		Reconnected: old.GetReconnected(), Gated: old.GetGated(),
-	}
-	return h.Variants[i]
-}
-
-// reset is keep for a new attempt to release the variant.
-func (h history) reset(variant string) *statev1.VariantRecord {
-	v := h.keep(variant)
-	v.Outcome, v.RolloutId, v.Reconnected = noOutcome, "", false
-	return v
-}
-
-// queue makes a variant wait for an automatic rollout.
-func (h history) queue(variant string, now time.Time) {
-	v := h.reset(variant)
-	v.Stage, v.SeenMs = waiting, toMS(now)
-}
-
-// choose is keep for a variant that gets traffic. It supersedes those that still wait, unless
-// they are known to be newer.
-func (h history) choose(variant string) *statev1.VariantRecord {
-	chosen := h.keep(variant)
-	for i, v := range h.Variants {
-		if v.Stage == waiting && (v.Unordered || i < h.index(variant)) {
-			v.Stage, v.Outcome, v.Reason, v.Blocker = retiring, outcomeOfPhase[Superseded], "superseded by "+variant, ""
-			if v.Unordered { // it may be the one that has been serving
-				v.StandbyMs = catchUpTime.Milliseconds()
-			}
-		}
-	}
-	return chosen
-}
-
-// serve records the variants that have traffic without a rollout.
-func (h history) serve(variants []string) {
-	for _, variant := range variants {
-		h.keep(variant) // first, so that none supersedes another
-	}
-	for _, variant := range variants {
-		if v := h.choose(variant); len(variants) == 1 {
-			v.Outcome = promoted
-		}
-	}
-}
-
-// trackRollout records that a rollout has started, ended or been reopened. If it is
-// automatic or has standby_seconds, its end schedules the retirement of the variant that lost.
-// before is nil at the start.
-func (c *Controller) trackRollout(tx store.Tx, r *statev1.Rollout, before *scene) error {
-	spec, phase := r.GetSpec(), phaseOf(r.GetState())
-	var served *statev1.Leftovers
-	if c.variants != nil && (phase == Promoted || phase == Superseded) {
-		instances, err := c.variants.Instances(tx, spec.GetService(), spec.GetStableVariant())
-		if err != nil {
-			return err
-		}
-		served = processes.Record(instances, tx.Now())
-	}
-	return c.editVariants(tx, spec.GetService(), func(h history) {
-		stable := h.keep(spec.GetStableVariant())
-		canary := h.choose(spec.GetCanaryVariant())
-		stable.Outcome, canary.Outcome, canary.RolloutId = promoted, outcomeOfPhase[phase], r.GetId()
-		stable.Served = served
-		minCapacity := *cmp.Or(spec.MinCapacityPercent, new(uint32(100)))
-		if phase == RolledBack && before.state.deferred != 0 && r.GetWithdrawnShare() == fullShare {
-			canary.MinCapacityPercent = minCapacity // stable is only just starting
-		}
-		if !spec.GetAuto() && spec.StandbySeconds == nil {
-			return
-		}
-		if phase == Aborted || phase == Superseded {
-			canary.Stage, canary.Reason = retiring, line(r.GetReason())
-		}
-		// After a deferred rollback, the next rollout keeps whichever of the two it requires.
-		if phase == Promoted || phase == Superseded && r.GetDeferred() != 0 {
-			stable.Stage, stable.Reason = retiring, "replaced by "+canary.Variant
-			stable.StandbyMs = seconds(*cmp.Or(spec.StandbySeconds, new(uint32(DefaultStandbySeconds)))).Milliseconds()
-			stable.MinCapacityPercent, stable.FailureLimit = minCapacity, failureLimit(before, r.GetAccepted())
-			if phase == Superseded { // the canary has been serving in stable's place
-				canary.StandbyMs, canary.FailureLimit = stable.StandbyMs, stable.FailureLimit
-			}
-		}
-	})
 }
 
 // Expect records that the caller will release a variant itself, as a deployment does. The
 // variant is no longer retired or due to be, and does not start an automatic rollout.
 func (c *Controller) Expect(tx store.Tx, service, variant string) error {
-	return c.editVariants(tx, service, func(h history) { h.reset(variant) })
+	return c.variants.Expect(tx, service, variant)
 }
 
-// retryAfterLift queues a variant for another automatic rollout, unless a newer one has been
-// promoted or still may be.
-func (c *Controller) retryAfterLift(tx store.Tx, service, variant string) error {
-	if c.variants == nil {
-		return nil
-	}
-	template, err := c.variants.RolloutTemplate(tx, service)
-	if err != nil && !errors.Is(err, store.ErrDamaged) {
+// Standbys lists the replaced variants that can take the traffic back immediately.
+func (c *Controller) Standbys(tx store.ReadTx, service string) ([]string, error) {
+	return c.variants.Standbys(tx, service)
+}
+
+// VariantStatus describes a variant. An unknown service or variant is not an error.
+func (c *Controller) VariantStatus(tx store.ReadTx, service, variant string) (*donav1.VariantStatus, error) {
+	return c.variants.Status(tx, service, variant)
+}
+
+// SyncVariants follows a controller's rolling update, and returns the status of its canary or
+// else of its stable variant. The host acts once on each revision, so that polling does not undo
+// what an operator does. prepare runs first, in the same transaction.
+func (c *Controller) SyncVariants(ctx context.Context, actor string, req *donav1.SyncVariantsRequest, prepare func(store.Tx) error) (status *donav1.VariantStatus, err error) {
+	var current bool
+	read := func(tx store.ReadTx) (err error) {
+		status, current, err = c.variants.SyncedStatus(tx, req)
 		return err
 	}
-	return c.editVariants(tx, service, func(h history) {
-		v := h.keep(variant)
-		newer := slices.ContainsFunc(h.Variants[h.index(variant)+1:], func(v *statev1.VariantRecord) bool { return v.Outcome == noOutcome || v.Outcome == promoted })
-		// Without a recorded rollout, the variant's age is unknown.
-		if template.GetAuto() && !newer && v.RolloutId != "" {
-			h.queue(variant, tx.Now())
+	if err := c.o.Store.View(ctx, read); err != nil || current {
+		return status, err
+	}
+	defer c.again()
+	err = c.o.Store.Update(store.WithPriority(ctx, store.Critical), store.Hard, func(tx store.Tx) error {
+		if err := read(tx); err != nil || current {
+			return err
 		}
+		if err := prepare(tx); err != nil {
+			return err
+		}
+		if err := c.variants.Sync(tx, actor, req); err != nil {
+			return err
+		}
+		return read(tx)
 	})
+	return status, err
+}
+
+// actions implements variants.Rollouts without adding exported methods to Controller.
+type actions struct{ *Controller }
+
+func (a actions) do(tx store.Tx, actor, service string, op Op, reason string) error {
+	_, _, err := a.operate(tx, actor, service, op, reason)
+	return err
+}
+
+func (a actions) Supersede(tx store.Tx, actor, service, reason string) error {
+	return a.do(tx, actor, service, Supersede, reason)
+}
+
+func (a actions) Abort(tx store.Tx, actor, service, reason string) error {
+	return a.do(tx, actor, service, Abort, reason)
+}
+
+func (a actions) Approve(tx store.Tx, actor, service, reason string) error {
+	return a.do(tx, actor, service, Approve, reason)
+}
+
+func (a actions) Lift(tx store.Tx, actor, service, variant, reason string) error {
+	return a.lift(tx, actor, service, variant, reason)
+}
+
+func (a actions) Accept(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) error {
+	return a.accept(tx, actor, req)
+}
+
+func (actions) CheckAccept(req *donav1.ControlRolloutRequest) error { return checkAccept(req) }
+
+func (a actions) StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
+	return a.statusOf(tx, service, r)
+}
+
+func (a actions) UndoPromotion(tx store.Tx, service, reason string, durability store.Durability) (*statev1.Rollout, error) {
+	s, err := a.scene(tx, service)
+	if err != nil || s.evidence.stableProblem() != "" {
+		return nil, err
+	}
+	if durability != store.Hard {
+		return nil, rollouts.ErrNeedsDurable
+	}
+	d := Decision{Next: s.state}
+	d.withdraw(RolledBack, s.evidence, "breach", reason)
+	return a.commit(tx, service, s, d, "host:"+a.o.HostID)
 }

@@ -3,10 +3,13 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -19,59 +22,11 @@ import (
 const (
 	verifyIndex  = "rollout/verify"
 	verifyPeriod = 5 * time.Minute
-	trialShare   = 1 * perPercent
-	trialCalls   = 5
+	trialShare   = 1 * units.PerPercent
 	// stillServing is how long a successful call outweighs stable's lack of eligible
 	// endpoints, which may only have lost their heartbeats.
 	stillServing = 4 * time.Second
 )
-
-// outcomes holds a variant's failed or abandoned calls per second, newest first.
-type outcomes []rate
-
-func outcomesAfter(w *statev1.Window, second int64) (o outcomes) {
-	for _, b := range slices.Backward(w.GetBuckets()) {
-		if b.GetSecond() <= second {
-			break
-		}
-		o = append(o, unanswered(b.GetCalls()))
-	}
-	return o
-}
-
-// unanswered counts failed and abandoned calls.
-func unanswered(h *statev1.Histogram) rate {
-	abandoned := total(h.GetAbandoned())
-	return failures(h).plus(rate{abandoned, abandoned})
-}
-
-// latest sums the fewest recent seconds that contain n calls, if there are n.
-func (o outcomes) latest(n uint64) (r rate, enough bool) {
-	for _, second := range o {
-		if r = r.plus(second); r.total >= n {
-			return r, true
-		}
-	}
-	return r, false
-}
-
-func (o outcomes) failing() bool {
-	r, enough := o.latest(minBaseline)
-	return enough && r.value() >= 0.9
-}
-
-func (o outcomes) serving(calls uint64) bool {
-	r, enough := o.latest(calls)
-	return enough && r.value() <= 0.2
-}
-
-// farWorseThan reports whether o fails most calls, at twice the other's rate or more.
-func (o outcomes) farWorseThan(other outcomes) bool {
-	own, enough := o.latest(2 * minBaseline)
-	theirs, known := other.latest(minBaseline)
-	low, _ := own.interval(passZ)
-	return enough && known && low > 0.5 && theirs.value() <= own.value()/2
-}
 
 // needsVerification reports whether d ends the rollout by taking traffic from a
 // canary that serves.
@@ -80,20 +35,15 @@ func needsVerification(s *scene, d Decision) bool {
 		return s.record.GetVerifyAfterUnix() != 0
 	}
 	return (d.Event == Rollback || d.Event == WasAborted) && d.Next.withdrawnShare > 0 &&
-		s.evidence.canaryServes() && !s.evidence.Traffic.canaryRecent.failing()
+		s.evidence.canaryServes() && !s.evidence.traffic().CanaryRecent.Broken()
 }
 
 // awaitingVerification returns the current rollout, the one before it, or nil.
 func awaitingVerification(s *scene) *statev1.Rollout {
-	switch {
-	case s == nil:
+	if s == nil {
 		return nil
-	case s.record.GetPrevious() != nil:
-		return s.record.GetPrevious()
-	case s.record.GetVerifyAfterUnix() != 0:
-		return s.record
 	}
-	return nil
+	return rollouts.AwaitingVerification(s.record)
 }
 
 // stillToVerify returns the rollout whose verification continues after req starts.
@@ -136,53 +86,38 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 	if s.state, err = stateOf(s.record); err != nil {
 		return nil, err
 	}
-	var stableWindow, canaryWindow statev1.Window
 	weights, _, weightsErr := c.o.Service.Weights(tx, service)
+	stableWindow, stableErr := calls.LoadWindow(tx, service, s.state.Plan.Stable)
+	canaryWindow, canaryErr := calls.LoadWindow(tx, service, s.state.Plan.Canary)
 	s.evidence.Endpoints, err = c.o.Service.LegalEndpoints(tx, service, s.state.Plan.Canary)
-	if err := cmp.Or(err, weightsErr,
-		loadOptional(tx, windowKey(service, s.state.Plan.Stable), &stableWindow),
-		loadOptional(tx, windowKey(service, s.state.Plan.Canary), &canaryWindow),
-	); err != nil {
+	if err := cmp.Or(err, weightsErr, stableErr, canaryErr); err != nil {
 		return nil, err
 	}
-	stable := outcomesAfter(&stableWindow, s.record.GetVerifyAfterUnix())
-	f := &s.evidence.fleet
+	stable := verdict.OutcomesAfter(stableWindow, s.record.GetVerifyAfterUnix())
+	justServed := verdict.OutcomesAfter(stableWindow, max(s.record.GetVerifyAfterUnix(), s.now.Add(-stillServing).Unix())).Serving(1)
 	// A later rollout's canary takes over by itself while stable has no endpoint.
-	f.stableDown = current.evidence.fleet.stableDown && (!current.state.Phase.Live() || current.evidence.Endpoints == 0) &&
-		!outcomesAfter(&stableWindow, max(s.record.GetVerifyAfterUnix(), s.now.Add(-stillServing).Unix())).serving(1)
-	f.stableBroken = !current.evidence.fleet.stableDown && (stable.failing() || stable.farWorseThan(outcomesAfter(&canaryWindow, 0)))
-	var replaced bool
-	if replaced, f.canaryInUse, err = c.replaced(tx, service, s.state.Plan.Canary); err != nil {
+	takenOver := current.state.Phase.Live() && current.evidence.Endpoints > 0
+	f := &s.evidence.fleet
+	f.StableDown = current.evidence.fleet.StableDown && !takenOver && !justServed
+	f.StableBroken = !current.evidence.fleet.StableDown && stable.RefutesRollback(verdict.OutcomesAfter(canaryWindow, 0))
+	replaced, inUse, err := c.variants.Replaced(tx, service, s.state.Plan.Canary)
+	if err != nil {
 		return nil, err
 	}
+	f.CanaryInUse = inUse
 	switch {
-	case s.now.Sub(fromMS(s.record.GetEndedMs())) > verifyPeriod,
+	case s.now.Sub(units.FromMS(s.record.GetEndedMs())) > verifyPeriod,
 		weights.GetRolloutId() != current.state.ID,
 		current.state.share() >= s.state.withdrawnShare,
-		!f.stableDown && len(stable) >= 3 && stable.serving(minBaseline) && replaced:
+		!f.StableDown && stable.ConfirmsRollback() && replaced:
 		s.record.VerifyAfterUnix, current.record.Previous = 0, nil
-		return nil, store.Save(tx, recordKey(service), current.record)
-	case !f.stableDown && !f.stableBroken, !s.evidence.canaryServes():
+		return nil, store.Save(tx, rollouts.Key(service), current.record)
+	case !f.StableDown && !f.StableBroken, !s.evidence.canaryServes():
 		return nil, nil
 	case durability != store.Hard:
-		return nil, errTransition
+		return nil, rollouts.ErrNeedsDurable
 	}
 	return c.reinstate(tx, service, s, current)
-}
-
-// replaced reports whether other variants can do a withdrawn canary's work, and whether it
-// was serving as a last resort.
-func (c *Controller) replaced(tx store.ReadTx, service, canary string) (replaced, inUse bool, err error) {
-	if c.variants == nil {
-		return true, false, nil
-	}
-	l, err := c.loadLineup(tx, service)
-	if err != nil {
-		return false, false, err
-	}
-	s, v, evidenceErr := c.stopEvidence(tx, l, canary)
-	_, used, err := c.unlisted(tx, service, canary)
-	return s.Shortfall(v) == "", used > 0, cmp.Or(evidenceErr, err)
 }
 
 // reinstate defers the rollback or abort of s. It supersedes a later rollout, whose
@@ -197,7 +132,7 @@ func (c *Controller) reinstate(tx store.Tx, service string, s, current *scene) (
 			return nil, err
 		}
 		if spec := current.record.GetSpec(); spec.GetAuto() { // nothing newer replaced it, so it starts again
-			if err := c.editVariants(tx, service, func(h history) { h.queue(spec.GetCanaryVariant(), tx.Now()) }); err != nil {
+			if err := c.variants.Queue(tx, service, spec.GetCanaryVariant()); err != nil {
 				return nil, err
 			}
 		}
@@ -216,6 +151,6 @@ func (c *Controller) reinstate(tx store.Tx, service string, s, current *scene) (
 	}
 	d := Decision{Next: s.state}
 	d.move(Held, Holding, "stable unavailable", s.state.Reason)
-	d.Next.deferred, d.Next.reinstated = s.state.Phase, s.evidence.fleet.stableBroken
+	d.Next.deferred, d.Next.reinstated = s.state.Phase, s.evidence.fleet.StableBroken
 	return c.commit(tx, service, s, d, actor)
 }

@@ -6,9 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -21,17 +25,17 @@ import (
 func split(s State) []*donav1.VariantWeight {
 	share := s.share()
 	weights := weightsOf([]*donav1.VariantShare{
-		{Variant: s.Plan.Canary, BasisPoints: share}, {Variant: s.Plan.Stable, BasisPoints: fullShare - share},
+		{Variant: s.Plan.Canary, BasisPoints: share}, {Variant: s.Plan.Stable, BasisPoints: units.FullShare - share},
 	}, 1)
 	weights[0].Standby = share == 0 && s.Phase.Live() && !s.gated()
 	weights[0].UnderAnalysis = s.Phase.Live() && s.deferred == 0
 	if weights[0].UnderAnalysis {
 		weights[0].Routes = s.Plan.spec.GetRoutes()
 	}
-	if weights[0].UnderAnalysis && s.Plan.compareGate() >= 0 {
+	if weights[0].UnderAnalysis && s.Plan.resolved.Gate == verdict.Compare {
 		weights[0].SampleKey = s.cohortKey()
 	}
-	weights[1].Standby = share == fullShare
+	weights[1].Standby = share == units.FullShare
 	if s.Plan.spec.GetReshuffle() || s.draw.GetNumber() > 0 {
 		weights[0].Salt = s.cohortKey()
 	}
@@ -41,13 +45,21 @@ func split(s State) []*donav1.VariantWeight {
 	return weights
 }
 
+// cohortKey identifies the current draw of cohorts.
+func (s State) cohortKey() string {
+	if n := s.draw.GetNumber(); n > 0 {
+		return s.ID + "-" + strconv.Itoa(int(n))
+	}
+	return s.ID
+}
+
 // weightsOf converts exact shares to weights. Clients that know only whole
 // percents get each share rounded down, and shares[rest] receives the remainder.
 func weightsOf(shares []*donav1.VariantShare, rest int) (weights []*donav1.VariantWeight) {
 	remainder := uint32(100)
 	for _, s := range shares {
-		weights = append(weights, &donav1.VariantWeight{Variant: s.GetVariant(), Weight: s.GetBasisPoints() / perPercent})
-		remainder -= s.GetBasisPoints() / perPercent
+		weights = append(weights, &donav1.VariantWeight{Variant: s.GetVariant(), Weight: s.GetBasisPoints() / units.PerPercent})
+		remainder -= s.GetBasisPoints() / units.PerPercent
 	}
 	if remainder > 0 && len(shares) > 0 {
 		weights[rest].Weight += remainder
@@ -56,16 +68,6 @@ func weightsOf(shares []*donav1.VariantShare, rest int) (weights []*donav1.Varia
 		}
 	}
 	return weights
-}
-
-// withTraffic lists the variants that have a share.
-func withTraffic(weights []*donav1.VariantWeight) (variants []string) {
-	for _, w := range weights {
-		if w.GetWeight()+w.GetBasisPoints() > 0 {
-			variants = append(variants, w.GetVariant())
-		}
-	}
-	return variants
 }
 
 func precondition(field, format string, args ...any) error {
@@ -83,7 +85,7 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 	var listed []string
 	largest := 0
 	for i, s := range shares {
-		listed = append(listed, s.GetVariant()+"="+percent(s.GetBasisPoints()))
+		listed = append(listed, s.GetVariant()+"="+units.Percent(s.GetBasisPoints()))
 		if s.GetBasisPoints() > shares[largest].GetBasisPoints() {
 			largest = i
 		}
@@ -106,7 +108,7 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		if err := c.o.Service.PutWeights(tx, service, weightsOf(shares, largest), ""); err != nil {
 			return err
 		}
-		if err := c.editVariants(tx, service, func(h history) { h.serve(withTraffic(weightsOf(shares, largest))) }); err != nil {
+		if err := c.variants.Serve(tx, service, variants.WithTraffic(weightsOf(shares, largest))); err != nil {
 			return err
 		}
 		return c.o.Audit.Append(tx, service, audit.Entry{Kind: "weights.set", Actor: actor,
@@ -115,7 +117,7 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 	err := c.o.Store.Update(ctx, store.Hard, set)
 	if rejection := err; errors.Is(err, replication.ErrTooFew) {
 		err = c.o.Store.Update(replication.Optional(ctx), store.Hard, func(tx store.Tx) error {
-			if l, err := c.loadLineup(tx, service); err != nil || !l.allHaveServed(shares) {
+			if served, err := c.variants.HaveServed(tx, service, shares); err != nil || !served {
 				return cmp.Or(err, rejection)
 			}
 			return set(tx)
@@ -125,13 +127,6 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		c.took(service, Replaced, replaced)
 	}
 	return err
-}
-
-// allHaveServed reports whether shares move traffic only to variants that have had all of it.
-func (l *lineup) allHaveServed(shares []*donav1.VariantShare) bool {
-	return len(shares) > 0 && !slices.ContainsFunc(shares, func(s *donav1.VariantShare) bool {
-		return s.GetBasisPoints() > 0 && l.record(s.GetVariant()).GetOutcome() != promoted
-	})
 }
 
 func (c *Controller) supersedeDeferred(tx store.Tx, actor, service string) (*statev1.Rollout, error) {

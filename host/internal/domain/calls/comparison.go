@@ -1,0 +1,90 @@
+package calls
+
+import (
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// ComparisonKey is the key of a rollout's comparison.
+func ComparisonKey(service, id string) string { return "comparison/" + service + "/" + id }
+
+// loadRecorder returns a rollout's comparison. A missing or corrupt one starts again.
+func loadRecorder(tx store.ReadTx, service string, r *statev1.Rollout) (comparison.Recorder, error) {
+	recorder := comparison.Recorder{ComparisonState: &statev1.ComparisonState{}}
+	err := rollouts.LoadOptional(tx, ComparisonKey(service, r.GetId()), recorder.ComparisonState)
+	if err == nil && recorder.All == nil && recorder.Final == nil {
+		var accepted []string
+		accepted, err = rollouts.Accepted(tx, service, r.GetSpec().GetCanaryVariant())
+		recorder = comparison.NewRecorder(append(verdict.PlanOf(r.GetSpec()).LimitedSymptoms(), accepted...))
+	}
+	recorder.BeginStep(time.UnixMilli(r.GetStepStartedUnixMs()))
+	return recorder, err
+}
+
+// LoadComparison returns nil for a rollout without the compare gate.
+func LoadComparison(tx store.ReadTx, service string, r *statev1.Rollout, wall time.Time) (*donav1.Comparison, error) {
+	if !comparison.Selected(r.GetSpec()) {
+		return nil, nil
+	}
+	recorder, err := loadRecorder(tx, service, r)
+	if err != nil {
+		return nil, err
+	}
+	return recorder.Summary(wall), nil
+}
+
+// FinishComparison keeps only the summary of a rollout that has ended, without client hashes.
+func FinishComparison(tx store.Tx, service string, r *statev1.Rollout, wall time.Time) error {
+	summary, err := LoadComparison(tx, service, r, wall)
+	if summary == nil {
+		return err
+	}
+	if rollouts.Promoted(r) {
+		if err := rollouts.SaveAccepted(tx, service, r.GetSpec().GetCanaryVariant(), nil); err != nil {
+			return err
+		}
+	}
+	return store.Save(tx, ComparisonKey(service, r.GetId()), &statev1.ComparisonState{Final: summary})
+}
+
+// addToComparison records the calls that the traffic split assigned at random.
+func (b *Batch) addToComparison(tx store.Tx, r Rollout, counts *statev1.StepCounts) error {
+	spec := r.Record.GetSpec()
+	if !comparison.Selected(spec) {
+		return nil
+	}
+	var compared []comparison.Call
+	for _, call := range b.Calls {
+		sample, canary := call.GetSample(), call.GetVariant() == spec.GetCanaryVariant()
+		one := comparison.Call{
+			Canary: canary != sample.GetPinned(), Pinned: sample.GetPinned(), Share: sample.GetBasisPoints(), Client: sample.GetClient(), Count: 1,
+			Route: sample.GetRoute(), Code: call.GetCode(), Latency: time.Duration(call.GetLatencyUs()) * time.Microsecond,
+		}
+		cannotSample := sample == nil && !call.GetSampling()
+		if cannotSample && !call.GetLastResort() && ofStep(call, r.Record) {
+			one.Unidentified = true
+			one.Share = r.Share
+			one.Count = countOf(call)
+		}
+		inRollout := (canary || call.GetVariant() == spec.GetStableVariant()) && ofRollout(call, r.Record)
+		if one.Share > 0 && inRollout && !inWarmup(counts, call, b.Received) {
+			one.Symptom = b.statuses.symptom(call)
+			compared = append(compared, one)
+		}
+	}
+	if len(compared) == 0 {
+		return nil
+	}
+	recorder, err := loadRecorder(tx, b.Service, r.Record)
+	if err != nil || recorder.Final != nil {
+		return err
+	}
+	recorder.Add(compared, b.Received)
+	return store.Save(tx, ComparisonKey(b.Service, r.Record.GetId()), recorder.ComparisonState)
+}

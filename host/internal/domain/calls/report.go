@@ -1,0 +1,97 @@
+// Package calls counts the calls that clients report: in a rolling window for each variant, for
+// the current step of a rollout, for its comparison and for a standby trial. It stores and loads
+// the counts, and package verdict evaluates them.
+package calls
+
+import (
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// Rollout is a service's newest rollout.
+type Rollout struct {
+	Record  *statev1.Rollout // empty if there is none
+	Running bool             // a step is being evaluated
+	Share   uint32           // the canary's, in basis points
+}
+
+// Batch is a report of calls to one service.
+type Batch struct {
+	Service   string
+	Calls     []*donav1.CallOutcome
+	Abandoned bool      // the caller cancelled them
+	Received  time.Time // by the host's wall clock
+
+	statuses Statuses
+}
+
+// Usable returns a copy of the batch without the calls that are beyond the limits.
+func (b Batch) Usable() Batch {
+	earliest, latest := b.Received.Add(-limits.ReportBehind).UnixMilli(), b.Received.Add(limits.ReportAhead).UnixMilli()
+	b.Calls = slices.DeleteFunc(slices.Clone(b.Calls), func(call *donav1.CallOutcome) bool {
+		otherService := call.GetService() != b.Service && call.GetService() != ""
+		offTime := call.GetUnixMs() < earliest || call.GetUnixMs() > latest
+		invalid := limits.Name(call.GetVariant()) != nil || call.GetCount() > limits.CountPerItem
+		return otherService || offTime || invalid
+	})
+	return b
+}
+
+// Add counts a batch that Usable returned.
+func Add(tx store.Tx, r Rollout, b Batch) error {
+	spec := r.Record.GetSpec()
+	promoted := rollouts.Promoted(r.Record) && !b.Abandoned
+	hasStandby := spec.GetAuto() || spec.GetStandbySeconds() > 0
+	watched := promoted && hasStandby || r.Record.GetVerifyAfterUnix() != 0
+	if r.Running || watched {
+		b.statuses = StatusesOf(spec)
+	}
+	if promoted {
+		if err := b.addToTrial(tx, r.Record); err != nil {
+			return err
+		}
+	}
+	if r.Running {
+		counts, err := LoadCounts(tx, b.Service, r.Record)
+		if err == nil {
+			err = b.addToStep(tx, r.Record, counts)
+		}
+		if err == nil && !b.Abandoned {
+			err = b.addToComparison(tx, r, counts)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return b.addToWindows(tx)
+}
+
+// count adds one call of the batch to a histogram.
+func (b *Batch) count(h *statev1.Histogram, call *donav1.CallOutcome) {
+	switch counts := call.GetLatencyCounts(); {
+	case b.Abandoned:
+		tally.AddAbandoned(h, call.GetLatencyUs(), countOf(call))
+	case call.GetLoadReport():
+		tally.AddUntimed(h, countOf(call), call.GetSuccess())
+	case len(counts) > 0 && len(counts) == len(call.LatenciesUs):
+		for i, latency := range call.LatenciesUs {
+			tally.Add(h, latency, uint64(counts[i]), b.statuses.succeeded(call))
+		}
+	default:
+		tally.Add(h, call.GetLatencyUs(), countOf(call), b.statuses.succeeded(call))
+	}
+}
+
+func countOf(call *donav1.CallOutcome) uint64 { return uint64(max(call.GetCount(), 1)) }
+
+// Keys lists the records of a service that have no index, for its deletion.
+func Keys(service string) []string {
+	return []string{countsKey(service), OpenKey(service), trialKey(service)}
+}

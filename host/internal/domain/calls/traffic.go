@@ -1,0 +1,61 @@
+package calls
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// LoadTraffic reads the evidence of a rollout's current step.
+func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *statev1.StepCounts, wall time.Time) (verdict.Traffic, error) {
+	sinceWarmup := wall.UnixMilli() - counts.GetWarmupEndUnixMs()
+	t := verdict.Traffic{
+		Step:          verdict.Sample{Canary: counts.GetCanary(), Stable: counts.GetStable()},
+		Late:          verdict.Sample{Canary: counts.GetLateCanary(), Stable: counts.GetLateStable()},
+		EarlierStable: counts.GetEarlierStable(),
+		Callers:       counts.GetCallers(),
+		Routes:        counts.GetRoutes(),
+		WarmupLeft:    units.Millis(uint64(max(0, -sinceWarmup))),
+	}
+	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
+	if _, err := tx.GetMany(WindowKey(service, canary), WindowKey(service, stable), OpenKey(service)); err != nil {
+		return t, err // prefetch, for one round trip
+	}
+	canaryWindow, canaryErr := LoadWindow(tx, service, canary)
+	stableWindow, stableErr := LoadWindow(tx, service, stable)
+	if err := cmp.Or(canaryErr, stableErr); err != nil {
+		return t, err
+	}
+	last := func(seconds int64) verdict.Sample {
+		after := max(wall.Unix()-seconds, r.GetStepStartedUnixMs()/1000, counts.GetWarmupEndUnixMs()/1000)
+		return verdict.Sample{Canary: tally.SumAfter(canaryWindow, after), Stable: tally.SumAfter(stableWindow, after)}
+	}
+	t.Last3, t.Last10, t.Last60 = last(3), last(10), last(WindowSeconds)
+	t.CanaryRecent = verdict.OutcomesAfter(canaryWindow, wall.Unix()-WindowSeconds)
+	t.StableRecent = verdict.OutcomesAfter(stableWindow, wall.Unix()-WindowSeconds)
+
+	reports, err := loadOpen(tx, service)
+	// A call from before the rollout may belong to a previous build of the canary.
+	age := uint64(max(0, units.ToMS(tx.Now())-r.GetCreatedMs()))
+	for _, report := range reports {
+		for _, call := range report.GetCalls() {
+			switch {
+			case call.GetVariant() == stable:
+				t.StableOpen = append(t.StableOpen, call)
+			case call.GetVariant() == canary && call.GetWaitingMs() <= age:
+				call.WaitingMs = min(call.WaitingMs, uint64(max(0, sinceWarmup)))
+				t.CanaryOpen = append(t.CanaryOpen, call)
+				if caller, _, named := strings.Cut(report.GetReporter(), "/"); named && !call.GetStreaming() {
+					t.Callers = addCaller(t.Callers, &statev1.CallerCounts{Caller: caller, Unanswered: uint64(call.GetCount())})
+				}
+			}
+		}
+	}
+	return t, err
+}

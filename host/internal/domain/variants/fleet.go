@@ -1,0 +1,80 @@
+package variants
+
+import (
+	"cmp"
+	"net"
+	"slices"
+
+	"github.com/dodona-project/dodona/host/internal/domain/rolling"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/store"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// maxAddresses keeps a variant's addresses within the size of an environment variable.
+const maxAddresses = 256
+
+// Addresses lists the eligible endpoints of a variant.
+func (m *Manager) Addresses(tx store.ReadTx, service, variant string) (addresses []string, err error) {
+	if m.Fleet == nil {
+		return nil, nil
+	}
+	endpoints, err := m.eligibleEndpoints(tx, service, variant)
+	for _, e := range endpoints {
+		host, port, splitErr := net.SplitHostPort(e.GetEndpoint().GetAddress())
+		if splitErr == nil && len(addresses) < maxAddresses {
+			addresses = append(addresses, net.JoinHostPort(host, port)) // only IPv6 keeps its brackets
+		}
+	}
+	return addresses, err
+}
+
+// eligibleEndpoints lists a variant's healthy endpoints in the regions that residency allows.
+func (m *Manager) eligibleEndpoints(tx store.ReadTx, service, variant string) ([]*statev1.EndpointState, error) {
+	policy, policyErr := m.Fleet.Policy(tx, service)
+	endpoints, err := m.Fleet.Instances(tx, service, variant)
+	regions := policy.GetResidency().GetAllowedRegions()
+	endpoints = slices.DeleteFunc(endpoints, func(e *statev1.EndpointState) bool {
+		allowed := len(regions) == 0 || slices.Contains(regions, e.GetEndpoint().GetRegion())
+		return e.GetDraining() || e.GetOut() || !allowed
+	})
+	return endpoints, cmp.Or(policyErr, err)
+}
+
+// LoadFleet reads the availability of a rollout's variants.
+func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout, p verdict.Plan) (f verdict.Fleet, err error) {
+	f.Heartbeat = m.Heartbeat
+	f.StableEndpoints, err = m.Service.LegalEndpoints(tx, service, p.Stable)
+	f.StableDown = f.StableEndpoints == 0
+	if err != nil || m.Fleet == nil {
+		return f, err
+	}
+	if m.Records != nil {
+		history, err := m.Records.VariantHistory(tx, service)
+		if err != nil {
+			return f, err
+		}
+		f.Update = rolling.Update(history, p.Canary)
+	}
+	_, stableInUse, stableErr := m.unlisted(tx, service, p.Stable)
+	_, canaryInUse, err := m.unlisted(tx, service, p.Canary)
+	if err := cmp.Or(stableErr, err); err != nil {
+		return f, err
+	}
+	f.StableEndpoints += stableInUse
+	f.CanaryInUse = canaryInUse > 0
+	if f.StableDown {
+		f.StandIn, err = m.standIn(tx, service, p.Canary)
+	}
+	stableRegions, stableErr := m.Fleet.EligibleRegions(tx, service, p.Stable)
+	canaryRegions, canaryErr := m.Fleet.EligibleRegions(tx, service, p.Canary)
+	log, logErr := m.Fleet.Crashes(tx, service)
+	if err := cmp.Or(err, stableErr, canaryErr, logErr); err != nil {
+		return f, err
+	}
+	f.LostRegions = slices.DeleteFunc(canaryRegions, func(region string) bool {
+		return slices.Contains(stableRegions, region) || !slices.Contains(r.GetStableRegions(), region)
+	})
+	f.AddCrashes(log, p, r, tx.Now())
+	return f, nil
+}

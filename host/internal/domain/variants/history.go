@@ -1,0 +1,217 @@
+package variants
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/processes"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	waiting  = statev1.VariantRecord_STAGE_WAITING
+	retiring = statev1.VariantRecord_STAGE_RETIRING
+	retired  = statev1.VariantRecord_STAGE_RETIRED
+
+	noOutcome  = donav1.VariantStatus_OUTCOME_UNSPECIFIED
+	promoted   = donav1.VariantStatus_OUTCOME_PROMOTED
+	rolledBack = donav1.VariantStatus_OUTCOME_ROLLED_BACK
+	aborted    = donav1.VariantStatus_OUTCOME_ABORTED
+	superseded = donav1.VariantStatus_OUTCOME_SUPERSEDED
+)
+
+var outcomeOf = map[donav1.RolloutStatus_State]donav1.VariantStatus_Outcome{
+	donav1.RolloutStatus_STATE_PROMOTED:    promoted,
+	donav1.RolloutStatus_STATE_ROLLED_BACK: rolledBack,
+	donav1.RolloutStatus_STATE_ABORTED:     aborted,
+	donav1.RolloutStatus_STATE_SUPERSEDED:  superseded,
+}
+
+// history records the lifecycle of a service's variants, oldest first.
+type history struct{ *statev1.VariantHistory }
+
+func (m *Manager) editVariants(tx store.Tx, service string, edit func(history)) error {
+	if m.Records == nil {
+		return nil
+	}
+	h, err := m.Records.VariantHistory(tx, service)
+	if err != nil {
+		return err
+	}
+	watched := slices.ContainsFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.FailingSuccessor != "" })
+	edit(history{h})
+	if watched {
+		if err := m.endOrphanedTrial(tx, service, history{h}); err != nil {
+			return err
+		}
+	}
+	return m.Records.PutVariantHistory(tx, service, h)
+}
+
+func (h history) index(variant string) int {
+	return slices.IndexFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.Variant == variant })
+}
+
+// keep cancels whatever is planned for a variant, and its retirement. It adds an unknown one.
+func (h history) keep(variant string) *statev1.VariantRecord {
+	i := h.index(variant)
+	if i < 0 {
+		i = len(h.Variants)
+		h.Variants = append(h.Variants, nil)
+	}
+	old := h.Variants[i]
+	h.Variants[i] = &statev1.VariantRecord{
+		Variant: variant, Outcome: old.GetOutcome(), RolloutId: old.GetRolloutId(), Rolling: old.GetRolling(), Image: old.GetImage(),
+		Reconnected: old.GetReconnected(), Gated: old.GetGated(),
+	}
+	return h.Variants[i]
+}
+
+// reset is keep for a new attempt to release the variant.
+func (h history) reset(variant string) *statev1.VariantRecord {
+	v := h.keep(variant)
+	v.Outcome, v.RolloutId, v.Reconnected = noOutcome, "", false
+	return v
+}
+
+// queue makes a variant wait for an automatic rollout.
+func (h history) queue(variant string, now time.Time) {
+	v := h.reset(variant)
+	v.Stage, v.SeenMs = waiting, units.ToMS(now)
+}
+
+// choose is keep for a variant that gets traffic. It supersedes those that still wait, unless
+// they are known to be newer.
+func (h history) choose(variant string) *statev1.VariantRecord {
+	chosen := h.keep(variant)
+	for i, v := range h.Variants {
+		if v.Stage == waiting && (v.Unordered || i < h.index(variant)) {
+			v.Stage, v.Outcome, v.Reason, v.Blocker = retiring, superseded, "superseded by "+variant, ""
+			if v.Unordered { // it may be the one that has been serving
+				v.StandbyMs = catchUpTime.Milliseconds()
+			}
+		}
+	}
+	return chosen
+}
+
+// serve records the variants that have traffic without a rollout.
+func (h history) serve(variants []string) {
+	for _, variant := range variants {
+		h.keep(variant) // first, so that none supersedes another
+	}
+	for _, variant := range variants {
+		v := h.choose(variant)
+		if len(variants) == 1 {
+			v.Outcome = promoted
+		}
+	}
+}
+
+// Ending describes the end of a rollout.
+type Ending struct {
+	WasDeferred  bool    // it completes a deferred rollback or abort
+	FailureLimit float64 // for watching the variant that wins; see verdict.Plan.FailureLimit
+}
+
+// TrackRollout records that a rollout has started, ended or been reopened. If it is automatic or
+// has standby_seconds, its end schedules the retirement of the variant that lost.
+func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) error {
+	spec, outcome := r.GetSpec(), outcomeOf[r.GetState()]
+	var served *statev1.Leftovers
+	if m.Records != nil && (outcome == promoted || outcome == superseded) {
+		instances, err := m.Records.Instances(tx, spec.GetService(), spec.GetStableVariant())
+		if err != nil {
+			return err
+		}
+		served = processes.Record(instances, tx.Now())
+	}
+	return m.editVariants(tx, spec.GetService(), func(h history) {
+		stable := h.keep(spec.GetStableVariant())
+		canary := h.choose(spec.GetCanaryVariant())
+		stable.Outcome, stable.Served = promoted, served
+		canary.Outcome, canary.RolloutId = outcome, r.GetId()
+		minCapacity := *cmp.Or(spec.MinCapacityPercent, new(uint32(100)))
+		if outcome == rolledBack && end.WasDeferred && r.GetWithdrawnShare() == units.FullShare {
+			canary.MinCapacityPercent = minCapacity // stable is only just starting
+		}
+		if !spec.GetAuto() && spec.StandbySeconds == nil {
+			return
+		}
+		if outcome == aborted || outcome == superseded {
+			canary.Stage, canary.Reason = retiring, text.Line(r.GetReason())
+		}
+		// After a deferred rollback, the next rollout keeps whichever of the two it requires.
+		if outcome == promoted || outcome == superseded && r.GetDeferred() != 0 {
+			stable.Stage, stable.Reason = retiring, "replaced by "+canary.Variant
+			stable.StandbyMs = units.Seconds(*cmp.Or(spec.StandbySeconds, new(uint32(DefaultStandbySeconds)))).Milliseconds()
+			stable.MinCapacityPercent, stable.FailureLimit = minCapacity, end.FailureLimit
+			if outcome == superseded { // the canary has been serving in stable's place
+				canary.StandbyMs, canary.FailureLimit = stable.StandbyMs, stable.FailureLimit
+			}
+		}
+	})
+}
+
+// Queue makes a variant wait for an automatic rollout.
+func (m *Manager) Queue(tx store.Tx, service, variant string) error {
+	return m.editVariants(tx, service, func(h history) { h.queue(variant, tx.Now()) })
+}
+
+// Block records why the rollout of a waiting variant cannot start.
+func (m *Manager) Block(tx store.Tx, service, variant, reason string) error {
+	return m.editVariants(tx, service, func(h history) {
+		if i := h.index(variant); i >= 0 && h.Variants[i].Stage == waiting {
+			h.Variants[i].Blocker = text.Line(reason)
+		}
+	})
+}
+
+// Serve records the variants that an operator's weights give traffic to.
+func (m *Manager) Serve(tx store.Tx, service string, variants []string) error {
+	return m.editVariants(tx, service, func(h history) { h.serve(variants) })
+}
+
+// HaveServed reports whether shares move traffic only to variants that have had all of it.
+func (m *Manager) HaveServed(tx store.ReadTx, service string, shares []*donav1.VariantShare) (bool, error) {
+	l, err := m.loadLineup(tx, service)
+	if err != nil {
+		return false, err
+	}
+	untested := func(s *donav1.VariantShare) bool {
+		return s.GetBasisPoints() > 0 && l.record(s.GetVariant()).GetOutcome() != promoted
+	}
+	return len(shares) > 0 && !slices.ContainsFunc(shares, untested), nil
+}
+
+// Expect records that the caller will release a variant itself, as a deployment does. The
+// variant is no longer retired or due to be, and does not start an automatic rollout.
+func (m *Manager) Expect(tx store.Tx, service, variant string) error {
+	return m.editVariants(tx, service, func(h history) { h.reset(variant) })
+}
+
+// RetryAfterLift queues a variant for another automatic rollout, unless a newer one has been
+// promoted or still may be.
+func (m *Manager) RetryAfterLift(tx store.Tx, service, variant string) error {
+	if m.Records == nil {
+		return nil
+	}
+	template, err := m.Records.RolloutTemplate(tx, service)
+	if err != nil && !errors.Is(err, store.ErrDamaged) {
+		return err
+	}
+	return m.editVariants(tx, service, func(h history) {
+		v := h.keep(variant)
+		newer := slices.ContainsFunc(h.Variants[h.index(variant)+1:], func(v *statev1.VariantRecord) bool { return v.Outcome == noOutcome || v.Outcome == promoted })
+		// Without a recorded rollout, the variant's age is unknown.
+		if template.GetAuto() && !newer && v.RolloutId != "" {
+			h.queue(variant, tx.Now())
+		}
+	})
+}

@@ -1,0 +1,60 @@
+package variants
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+)
+
+// Return describes how the traffic can return to an earlier variant.
+type Return struct {
+	Done       bool // it has all traffic already
+	UndoLatest bool // the latest rollout replaced it, so a rollback of that rollout is enough
+
+	// Otherwise:
+	From               string // the variant that loses the traffic
+	Supersede          bool   // a rollout is in progress
+	MinCapacityPercent *uint32
+}
+
+// PlanReturn returns a Precondition error if the traffic cannot return to a variant.
+func (m *Manager) PlanReturn(tx store.ReadTx, service, to string) (r Return, err error) {
+	l, err := m.loadLineup(tx, service)
+	if err != nil {
+		return r, err
+	}
+	v, spec := l.record(to), l.rollout.GetSpec()
+	switch {
+	case l.quarantined(to) != nil:
+		return r, precondition("variant", "is %s, which was rolled back and is quarantined: lift the quarantine first (dona rollout lift)", limits.Quote(to))
+	case l.servesAlone(to):
+		return Return{Done: true}, nil
+	case spec.GetStableVariant() == to && (l.rollingOut() || l.promotionStands()):
+		return Return{UndoLatest: true}, nil
+	case v.GetOutcome() != promoted && v.GetStage() != retiring && v.GetStage() != retired:
+		return r, precondition("variant", "is %s, which is not a standby or retired variant of service %s", limits.Quote(to), service)
+	case l.rollingOut() && l.rollout.GetDeferred() != 0:
+		r.From = spec.GetCanaryVariant()
+	case l.rollingOut():
+		r.From = cmp.Or(l.rollout.GetFallbackVariant(), spec.GetStableVariant())
+	case len(l.serving) != 1:
+		return r, precondition("service", "%s has no single variant with all traffic: use dona rollout weights", service)
+	default:
+		r.From = l.serving[0]
+	}
+	r.Supersede = l.rollingOut()
+	if l.template != nil {
+		r.MinCapacityPercent = l.template.MinCapacityPercent
+	}
+	if m.CheckIdle != nil {
+		err = m.CheckIdle(tx, service)
+	}
+	return r, err
+}
+
+func precondition(field, format string, args ...any) error {
+	return &refusal.Error{Kind: refusal.Precondition, Field: field, Text: fmt.Sprintf(format, args...)}
+}

@@ -1,0 +1,58 @@
+package verdict
+
+import "fmt"
+
+// Verdict is what a check concludes about the canary.
+type Verdict uint8
+
+// The verdicts. The numbers are those of the published enum, and 0 counts as Missing.
+const (
+	Pass    Verdict = 1
+	Breach  Verdict = 2
+	Missing Verdict = 3
+)
+
+// The names under which status and the audit log show the built-in checks.
+const (
+	Provider = "built-in"
+
+	GateName         = "built-in gate"
+	latencyName      = "built-in latency"
+	latencyRatioName = "built-in latency ratio"
+	unansweredName   = "built-in unanswered calls"
+	routesName       = "built-in routes"
+	loadReportsName  = "built-in xDS coverage"
+)
+
+// Check is the result of a rule.
+type Check struct {
+	Name     string
+	Provider string
+	Verdict  Verdict
+	Value    float64
+	HasValue bool
+	Bound    string
+	Detail   string // one line that explains the verdict
+	Effects
+}
+
+// Effects tell the state machine how to treat a check that does not pass.
+type Effects struct {
+	NoData        bool // the step's timer stops
+	Pending       bool // it has no result in this step yet
+	Waiting       bool // it is gathering evidence, which does not hold the rollout
+	NeedsBaseline bool // the step must be repeated with traffic on stable
+}
+
+// with returns the check with another verdict.
+func (c Check) with(verdict Verdict, format string, args ...any) Check {
+	c.Verdict = verdict
+	c.Detail = fmt.Sprintf(format, args...)
+	return c
+}
+
+// waitingFor marks a check that is making ordinary progress.
+func (c Check) waitingFor(format string, args ...any) Check {
+	c.Waiting = true
+	return c.with(Missing, format, args...)
+}

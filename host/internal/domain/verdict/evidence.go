@@ -1,0 +1,172 @@
+package verdict
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/comparison"
+)
+
+// These rules decide how long the compare gate waits. Steps advance by time, except for the
+// evidence step, which is the last one in which stable has enough traffic to compare with.
+const (
+	// The evidence step waits for this many of the canary's requests and clients, but no longer
+	// than evidence_wait.
+	wantedRequests = 700
+	wantedClients  = 100
+	// A concern multiplies those amounts.
+	concernFactor = 3
+	// maxEarlyWait is how long a concern extends another step. After that, a larger share is the
+	// faster way to a verdict.
+	maxEarlyWait = time.Minute
+)
+
+// evidenceStep is the last step if no step leaves stable enough traffic.
+func (p Plan) evidenceStep() int {
+	for i := range slices.Backward(p.Steps) {
+		if share := p.Step(i).GetBasisPoints(); share > 0 && share <= MaxComparableShare {
+			return i
+		}
+	}
+	return len(p.Steps) - 1
+}
+
+// evidenceWait is how long the evidence step lasts before missing evidence holds it.
+func (p Plan) evidenceWait() time.Duration {
+	extra := cmp.Or(units.Seconds(p.Spec.GetEvidenceWaitSeconds()), min(units.Seconds(defaults.EvidenceWaitSeconds), p.Deadline()))
+	return p.Duration(p.evidenceStep()) + extra
+}
+
+func (in *Input) gathersEvidence() bool { return in.Step == in.Plan.evidenceStep() || in.ControlSplit }
+
+// likelyDifference extends a step other than the evidence step.
+func (in *Input) likelyDifference(c Check) (Check, bool) {
+	extends := !in.lastStep() && in.Dwell < in.Plan.Duration(in.Step)+maxEarlyWait
+	return c.waitingFor("checking a possible difference: %s", c.Detail), extends && in.Comparison.Concern >= comparison.Likely
+}
+
+func (in *Input) awaitEvidence(c Check) (Check, bool) {
+	if !in.gathersEvidence() {
+		return c, false
+	}
+	a, lacking, expired := in.Comparison, in.requestsLacking(), in.Dwell >= in.Plan.evidenceWait()
+	wantsMore := !expired && in.wantsMoreEvidence() && in.evidenceGathered() < 1
+	switch {
+	case in.investigates():
+		c = c.waitingFor("checking a possible difference: %s", c.Detail)
+	case a.Concern >= comparison.Likely:
+		c = c.with(Missing, "a difference is likely, but not proven: %s; %s", c.Detail, in.Plan.acceptAdvice())
+	case lacking > 0 && a.Requests == 0 && in.Counts.Total > 0:
+		c = c.with(Missing, "no requests to compare yet; a request does not count if a flag or a failover chose its variant")
+	case lacking > 0 && a.Requests == 0:
+		c = c.with(Missing, "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic with gate: compare to promote on health alone")
+	case lacking > 0 && expired:
+		c = c.with(Missing, "too little traffic: %s must serve %d more requests", in.Plan.Canary, lacking)
+	case wantsMore && !a.Sticky:
+		c = c.waitingFor("no difference so far: %d of %d requests compared", a.Compared, wantedRequests)
+	case wantsMore:
+		c = c.waitingFor("no difference so far: %d of %d requests and %d of %d clients compared",
+			min(a.Compared, wantedRequests), wantedRequests, min(a.ComparedClients, wantedClients), wantedClients)
+	case lacking > 0:
+		c = c.waitingFor("no difference so far: %s must serve %d more requests", in.Plan.Canary, lacking)
+	default:
+		c = c.with(Pass, "%s", a.Coverage)
+	}
+	return c, true
+}
+
+// investigates reports whether the evidence step still waits for a concern to be settled.
+func (in *Input) investigates() bool {
+	p, a := in.Plan, in.Comparison
+	limit := p.evidenceWait()
+	if a.Compared < concernFactor*wantedRequests && p.DefaultPace() {
+		limit *= concernFactor
+	}
+	if a.Concern != comparison.Possible {
+		return in.Dwell < limit && a.Concern != comparison.NoConcern
+	}
+	if p.Spec.GetEvidenceWaitSeconds() > 0 { // many good releases raise so weak a concern
+		limit = min(limit, p.evidenceWait()+maxEarlyWait)
+	}
+	return in.Dwell < limit && p.DefaultPace() && in.evidenceGathered() < concernFactor
+}
+
+// wantsMoreEvidence reports whether the evidence step waits for more than the minimum.
+func (in *Input) wantsMoreEvidence() bool {
+	noControl := in.Fleet.StableDown || in.Traffic.stableHangs()
+	if noControl || in.ControlSplit || in.Plan.Spec.GetNoTraffic() {
+		return false
+	}
+	return in.Plan.DefaultPace()
+}
+
+// evidenceGathered is the fraction of the wanted evidence that the rollout has.
+func (in *Input) evidenceGathered() float64 {
+	a := in.Comparison
+	return min(float64(a.Compared)/wantedRequests, float64(a.ComparedClients)/wantedClients)
+}
+
+// stableHangs reports whether callers gave up on almost all of stable's calls in this step, which
+// leaves no responses to compare with.
+func (t Traffic) stableHangs() bool {
+	return tally.Total(t.Step.Stable.GetAbandoned()) >= max(minBaseline, 9*t.Step.Stable.GetRequests())
+}
+
+// requestsLacking is how many more requests the canary must serve before it can be promoted.
+func (in *Input) requestsLacking() uint64 {
+	served, inStep := in.Comparison.Compared, in.Counts.Total-in.Counts.Bad
+	switch {
+	case in.Plan.Spec.GetNoTraffic(), in.Step > in.Plan.evidenceStep() && !in.ControlSplit:
+		return 0
+	case in.ControlSplit:
+		served = min(served, inStep)
+	case in.starvesStable(), in.Fleet.StableDown, in.Traffic.stableHangs():
+		served = max(served, inStep)
+	}
+	return in.Plan.Limit.Needs(served + in.Traffic.CanaryOpen.Streams())
+}
+
+// RequestsNeeded is how many more requests a live rollout requires, for its status.
+func (in *Input) RequestsNeeded() uint64 {
+	switch {
+	case in.Plan.noStepMinimum:
+		return in.requestsLacking()
+	case in.Plan.Spec.GetNoTraffic(), in.sendsNothing():
+		return 0
+	}
+	return in.Plan.Limit.Needs(in.Counts.Total + in.Traffic.CanaryOpen.Streams())
+}
+
+// TimeToPromotion extrapolates the traffic of a rollout that is progressing. It is 0 if there is
+// no estimate.
+func (in *Input) TimeToPromotion() time.Duration {
+	p, a, evidenceStep := in.Plan, in.Comparison, in.Plan.evidenceStep()
+	if a.Requests == 0 || in.FirstStepStarted.IsZero() || in.Traffic.sharedOutage() {
+		return 0
+	}
+	// How long the canary takes, in the evidence step, to get n more of something.
+	elapsed := in.LastTick.Sub(in.FirstStepStarted).Seconds()
+	timeFor := func(n float64, seen uint64) time.Duration {
+		rate := float64(max(seen, 1)) / max(elapsed, 1) * float64(p.Step(evidenceStep).GetBasisPoints()) / units.FullShare
+		return time.Duration(n/rate) * time.Second
+	}
+	var left time.Duration
+	for step := in.Step; step < len(p.Steps); step++ {
+		duration, limit := p.DurationWithDelay(step), p.evidenceWait()
+		if step == in.Step {
+			duration, limit = in.TimeLeft, limit-in.Dwell
+		}
+		if step == evidenceStep && in.wantsMoreEvidence() {
+			wanted := max(timeFor(wantedRequests-float64(a.Compared), a.Requests), timeFor(wantedClients-float64(a.ComparedClients), a.Clients))
+			duration = max(duration, min(wanted, limit))
+		}
+		if step == evidenceStep {
+			duration = max(duration, timeFor(float64(in.requestsLacking()), a.Requests))
+		}
+		left += duration
+	}
+	return max(left, time.Second)
+}

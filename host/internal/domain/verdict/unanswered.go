@@ -1,0 +1,92 @@
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// A caller that gives up sooner than minPatience is never evidence of a hang.
+const minPatience = 50 * time.Millisecond
+
+// waits are the times after which a call without a response becomes suspect.
+type waits struct {
+	patience time.Duration // a call that was abandoned later counts
+	overdue  time.Duration // an open call has taken longer than the slowest completed ones
+	hung     time.Duration // an open call counts as failed
+}
+
+func (in *Input) waits() waits {
+	baseline := in.baseline()
+	typical := cmp.Or(tally.Latency(baseline, 50), tally.Latency(in.Traffic.Step.Canary, 50))
+	// The canary's failures are assumed to be its slowest calls, and set no precedent.
+	own := tally.Sum(in.Traffic.Step.Canary, in.Traffic.Late.Canary)
+	slowest := max(tally.Latency(baseline, 99.9), tally.Latency(own, 99.9*(1-tally.Failures(own).Value())))
+	overdue := slowest * 5 / 4
+	return waits{patience: max(minPatience, 3*typical), overdue: overdue, hung: max(overdue, in.Plan.hangAfter())}
+}
+
+func (w waits) abandoned(h *statev1.Histogram) tally.Rate {
+	return tally.Rate{Bad: tally.CountAbove(h.GetAbandoned(), w.patience), Total: tally.Timed(h) + tally.Total(h.GetAbandoned())}
+}
+
+func allBad(n uint64) tally.Rate { return tally.Rate{Bad: n, Total: n} }
+
+// waitingBetween counts the calls that have waited for at least from and less than to.
+func waitingBetween(o OpenCalls, from, to time.Duration) tally.Rate {
+	return allBad(o.Waiting(from) - o.Waiting(max(from, to)))
+}
+
+// unansweredInStep counts the step's abandoned calls, and its open ones that have waited for from.
+func (in *Input) unansweredInStep(w waits, from time.Duration) tally.Rates {
+	t, age := in.Traffic, in.Now.Sub(in.StepStarted)
+	r := t.Step.rates(w.abandoned)
+	return tally.Rates{
+		Canary: r.Canary.Plus(waitingBetween(t.CanaryOpen, from, age)),
+		Stable: r.Stable.Plus(waitingBetween(t.StableOpen, from, age)),
+	}
+}
+
+// unansweredCalls accounts for calls without an outcome: those abandoned after an unusually long
+// wait, and those still waiting. Callers cancel and long-poll on healthy services too, so the
+// canary is always measured against stable.
+func (in *Input) unansweredCalls() (Check, bool) {
+	t, limit, w := in.Traffic, in.Plan.ErrorLimit(), in.waits()
+	c := Check{Name: unansweredName, Provider: Provider, Bound: fmt.Sprintf("at most %.4g%% more than stable", 100*limit)}
+	hung, stableOverdue := t.CanaryOpen.Waiting(w.hung), t.StableOpen.Waiting(w.overdue)
+	if hung >= minBad && stableOverdue == 0 && w.abandoned(t.Last10.Canary).Plus(allBad(hung)).Value() > limit {
+		c = c.with(Breach, "%d requests have had no response for %s", hung, w.hung)
+		// A shared outage shows only once stable has had traffic for a while.
+		stableUntested := in.starvesStable() || in.ControlSplit && in.Now.Sub(in.StepStarted) < w.hung
+		if stableUntested && in.Plan.excusesSharedFaults() && !in.Fleet.StableDown {
+			c.Verdict = Missing
+			c.NeedsBaseline = in.starvesStable()
+		}
+		return c, true
+	}
+	if !in.starvesStable() {
+		periods := []tally.Rates{in.unansweredInStep(w, w.hung), t.Late.rates(w.abandoned), t.Last10.rates(w.abandoned), t.Last60.rates(w.abandoned)}
+		for _, r := range periods {
+			if provenWorse(r, limit) && r.Canary.Value() > 2*r.Stable.Value() {
+				return c.with(Breach, "requests that hung or were abandoned by the caller: %s", r), true
+			}
+		}
+	}
+
+	stable := w.abandoned(in.baseline()).Plus(allBad(stableOverdue))
+	step := in.unansweredInStep(w, w.overdue).Canary.Plus(w.abandoned(t.Late.Canary))
+	recent := w.abandoned(t.Last3.Canary)
+	if stableOverdue == 0 {
+		recent = recent.Plus(waitingBetween(t.CanaryOpen, w.overdue, w.hung))
+	}
+	for _, canary := range []tally.Rate{step, recent} {
+		if canary.Value() > max(stable.Value()+limit, 2*stable.Value()) {
+			c.NeedsBaseline = in.starvesStable() && !in.Fleet.StableDown && canary.Bad >= minBad
+			return c.with(Missing, "requests that are overdue or were abandoned by the caller: %s", tally.Rates{Canary: canary, Stable: stable}), true
+		}
+	}
+	return Check{}, false
+}

@@ -1,0 +1,117 @@
+package rollout
+
+import (
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/comparison"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// This file converts between the exported types and those of package verdict. Aliases would
+// export that package's internals.
+
+// Sample holds the calls of both variants over the same period. Nil is empty.
+type Sample struct{ Canary, Stable *statev1.Histogram }
+
+// Traffic is what clients reported during the current step.
+type Traffic struct {
+	Step Sample // calls that started in this step
+	Late Sample // calls that started in an earlier step and ended in this one
+	// Calls that ended in the last 3, 10 and 60 seconds of the step.
+	Last3, Last10, Last60 Sample
+
+	details verdict.Traffic // the fields above override those with the same names
+}
+
+func trafficOf(t verdict.Traffic) Traffic {
+	return Traffic{Step: Sample(t.Step), Late: Sample(t.Late), Last3: Sample(t.Last3), Last10: Sample(t.Last10), Last60: Sample(t.Last60), details: t}
+}
+
+func (e Evidence) traffic() verdict.Traffic {
+	t := e.Traffic.details
+	t.Step, t.Late = verdict.Sample(e.Traffic.Step), verdict.Sample(e.Traffic.Late)
+	t.Last3, t.Last10, t.Last60 = verdict.Sample(e.Traffic.Last3), verdict.Sample(e.Traffic.Last10), verdict.Sample(e.Traffic.Last60)
+	return t
+}
+
+func (e Evidence) availability() verdict.Fleet {
+	f := e.fleet
+	f.CanaryEndpoints, f.Heartbeat = e.Endpoints, e.Heartbeat
+	return f
+}
+
+func (e Evidence) canaryServes() bool { return e.availability().CanaryServes() }
+
+func (e Evidence) stableProblem() string { return e.availability().StableProblem(e.traffic()) }
+
+func (c Counts) rate() tally.Rate { return tally.Rate{Bad: c.Errors, Total: c.Requests} }
+
+// counts returns the canary's counts for status and audit.
+func (e Evidence) counts() Counts {
+	r := e.traffic().WithLate(e.Counts.rate())
+	return Counts{Requests: r.Total, Errors: r.Bad}
+}
+
+// input is what the rules know about a rollout.
+func (s State) input(e Evidence, now time.Time) *verdict.Input {
+	in := &verdict.Input{
+		Plan: s.Plan.rules(), Counts: e.Counts.rate(), Traffic: e.traffic(), Fleet: e.availability(), Now: now,
+		Progress: verdict.Progress{
+			InStep: s.inStep(), Step: s.Step, Share: s.share(),
+			StepStarted: s.StepStarted, LastTick: s.LastTick, Dwell: s.Dwell,
+			ControlSplit: s.controlSplit, FullShareFailures: s.fullShareFailures, Interrupted: s.interrupted, Draw: s.draw,
+			Crashes: s.crashes, GoneSince: s.GoneSince, Gone: s.Gone,
+		},
+	}
+	if s.inStep() {
+		in.TimeLeft = s.timeLeft()
+	}
+	if len(s.stepsStarted) > 0 {
+		in.FirstStepStarted = units.FromMS(s.stepsStarted[0])
+	}
+	if i := in.Plan.ComparisonQuery(); i >= 0 && i < len(e.Results) {
+		r := e.Results[i]
+		in.Comparison = verdict.Comparison{
+			Assessment: comparison.ParseAssessment(r.Took.State), Detail: r.Took.Detail, Began: r.Began,
+			Usable: len(r.Took.Evidence) > 0 && !s.Plan.Queries[i].stale(r, now),
+		}
+	}
+	return in
+}
+
+// trafficChecks are the built-in checks of the callers' reports.
+func trafficChecks(in *verdict.Input) (checks []Check) {
+	for _, c := range in.TrafficChecks() {
+		checks = append(checks, Check{}.from(c))
+	}
+	return checks
+}
+
+func (c Check) rule() verdict.Check {
+	return verdict.Check{
+		Name: c.Name, Provider: c.Provider, Verdict: verdict.Verdict(c.Verdict),
+		Value: c.Value, HasValue: c.HasValue, Bound: c.Bound, Detail: c.Detail, Effects: c.effects,
+	}
+}
+
+// from returns the check with the result of a rule.
+func (c Check) from(r verdict.Check) Check {
+	c.Name, c.Provider, c.Bound = r.Name, r.Provider, r.Bound
+	c.Verdict, c.Detail, c.effects = Verdict(r.Verdict), r.Detail, r.Effects
+	c.Value, c.HasValue = r.Value, r.HasValue
+	return c
+}
+
+func (g Gate) limit() verdict.Limit {
+	return verdict.Limit{MaxErrorPercent: g.MaxErrorPercent, Fraction: g.fraction, MinRequests: g.MinRequests, CountsOnly: g.CountsOnly}
+}
+
+func (p Plan) rules() verdict.Plan {
+	r := p.resolved
+	r.Canary, r.Stable, r.Spec = p.Canary, p.Stable, p.spec
+	r.Steps, r.StepDuration, r.Limit = p.Steps, p.Dwell, p.Gate.limit()
+	return r
+}
