@@ -64,7 +64,7 @@ func (b *Batch) addToComparison(tx store.Tx, r Rollout, counts *statev1.StepCoun
 		sample, canary := call.GetSample(), call.GetVariant() == spec.GetCanaryVariant()
 		one := comparison.Call{
 			Canary: canary != sample.GetPinned(), Pinned: sample.GetPinned(), Share: sample.GetBasisPoints(), Client: sample.GetClient(), Count: 1,
-			Route: sample.GetRoute(), Code: call.GetCode(), Latency: time.Duration(call.GetLatencyUs()) * time.Microsecond,
+			Sample: sample, Route: sample.GetRoute(), Code: call.GetCode(), Latency: time.Duration(call.GetLatencyUs()) * time.Microsecond,
 		}
 		cannotSample := sample == nil && !call.GetSampling()
 		if cannotSample && !call.GetLastResort() && ofStep(call, r.Record) {
