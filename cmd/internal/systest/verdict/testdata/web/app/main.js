@@ -1,0 +1,3 @@
+import "./style.css";
+
+document.querySelector("#app").textContent = `Shop ${VERSION}`;
