@@ -5,6 +5,7 @@ package verdict
 import (
 	"context"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -61,6 +62,11 @@ func (s *nodeService) start(role string, args ...string) *systest.Process {
 	return s.Start(s.name+"-"+role, []string{"DONA_HOST=" + s.host, "NO_UPDATE_CHECK=1"}, s.Program("dona"), args...)
 }
 
+func (s *nodeService) rollout(command string, flags ...string) (output string, code int) {
+	args := append([]string{"rollout", command, s.name, "--timeout", "1m"}, flags...)
+	return s.Exec([]string{"DONA_HOST=" + s.host}, s.Program("dona"), args...)
+}
+
 // run starts a version, with the given arguments for node.
 func (s *nodeService) run(variant string, args ...string) {
 	flags := []string{"run", s.name, "--variant", variant, "--health", s.health, "--health-timeout", "30s", "--", "node"}
@@ -70,12 +76,16 @@ func (s *nodeService) run(variant string, args ...string) {
 func (s *nodeService) awaitFirstVersion() {
 	systest.Until(s.t, s.name+" to serve", func() bool {
 		status, _ := systest.Get(s.url + s.health)
-		return status == 200
+		return status == http.StatusOK
 	})
 }
 
-// release starts v2 and watches it.
+// release starts v2 and watches it. On a busy machine, a new Node.js process can be much slower
+// than a warm one, so latency is not compared.
 func (s *nodeService) release(args ...string) {
+	if output, code := s.rollout("accept", "--variant", "v2", "--difference", "slow", "--reason", "busy machine"); code != 0 {
+		s.t.Fatalf("dona rollout accept exited with %d:\n%s", code, output)
+	}
 	s.run("v2", args...)
 	s.watch = s.start("watch", "rollout", "watch", s.name, "--variant", "v2", "--max-wait", "15m")
 }
@@ -107,7 +117,7 @@ func (s *nodeService) expectResult(pattern string) {
 	output := s.watch.Output()
 	s.t.Log("\n" + output)
 	if !regexp.MustCompile(pattern).MatchString(output) {
-		report, _ := s.Exec([]string{"DONA_HOST=" + s.host}, s.Program("dona"), "rollout", "report", s.name)
+		report, _ := s.rollout("report")
 		s.t.Errorf("%s: the output above does not match %s\n%s", s.name, pattern, report)
 	}
 }

@@ -58,12 +58,10 @@ func TestViteAndGraphQLReleases(t *testing.T) {
 		}
 		releases[i].nodeService = startNodeService(t, host, r.name, health, r.proxyFlag)
 		releases[i].run("v1", r.v1...)
+		releases[i].awaitFirstVersion()
 	}
 	for _, r := range releases {
-		r.awaitFirstVersion()
 		r.release(r.v2...)
-	}
-	for _, r := range releases {
 		r.watch.WaitForOutput("step 1/4")
 		r.simulate(4, func(ctx context.Context, random *rand.Rand) { r.client(ctx, random, r.url) })
 	}
