@@ -30,10 +30,10 @@ func TestViteAndGraphQLReleases(t *testing.T) {
 		return append([]string{dir + "/node_modules/serve/build/main.js", host.System.Path(build), "--no-request-logging", "--listen", "tcp://127.0.0.1:{port}"}, flags...)
 	}
 	const (
-		sticky     = "--sticky"
-		forwarded  = "--trusted-proxy=127.0.0.1"
-		promoted   = "PROMOTED"
-		rolledBack = "ROLLED_BACK"
+		sticky    = "--sticky"
+		forwarded = "--trusted-proxy=127.0.0.1"
+		promoted  = "PROMOTED"
+		blank     = "ROLLED_BACK.*returned HTML instead of a script"
 	)
 	api := dir + "/api.mjs"
 	releases := []struct {
@@ -43,10 +43,10 @@ func TestViteAndGraphQLReleases(t *testing.T) {
 		result          string
 		*nodeService
 	}{
-		{name: "no-assets", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: rolledBack},
-		{name: "wrong-base", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("wrong-base", "-s"), client: browse, result: rolledBack},
-		{name: "not-sticky", proxyFlag: forwarded, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: rolledBack},
-		{name: "api-denied", proxyFlag: forwarded, v1: []string{api}, v2: []string{api, "denied"}, client: query, result: rolledBack + ".*(?i:GraphQL.error)"},
+		{name: "no-assets", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: blank},
+		{name: "wrong-base", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("wrong-base", "-s"), client: browse, result: blank},
+		{name: "not-sticky", proxyFlag: forwarded, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: blank},
+		{name: "api-denied", proxyFlag: forwarded, v1: []string{api}, v2: []string{api, "denied"}, client: query, result: "ROLLED_BACK.*returned GraphQL errors"},
 		{name: "healthy", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("healthy", "-s"), client: browseOrCrawl, result: promoted},
 		{name: "renamed", proxyFlag: sticky, v1: serve("named-v1"), v2: serve("named-v2"), client: browseOrCrawl, result: promoted},
 		{name: "api-healthy", proxyFlag: forwarded, v1: []string{api}, v2: []string{api}, client: query, result: promoted},
