@@ -2,14 +2,16 @@ package service
 
 import (
 	"cmp"
+	"slices"
+	"time"
 
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// Overview returns a service's counts and weights without building its snapshot. After an
-// error the summary is incomplete, but not nil.
+// Overview returns a service's counts, weights and recent quarantines without building
+// its snapshot. After an error the summary is incomplete, but not nil.
 func (p *Plane) Overview(tx store.ReadTx, service string) (*donav1.ServiceSummary, error) {
 	var head statev1.ServiceHead
 	_, headErr := load(tx, headKey(service), &head)
@@ -22,5 +24,23 @@ func (p *Plane) Overview(tx store.ReadTx, service string) (*donav1.ServiceSummar
 	for _, cell := range head.Cells {
 		s.ServingEndpoints += cell.Live
 	}
-	return s, nil
+	s.RecentQuarantines, err = p.recentQuarantines(tx, service)
+	return s, err
+}
+
+// recentQuarantines omits old quarantines, because they never expire.
+func (p *Plane) recentQuarantines(tx store.ReadTx, service string) ([]*donav1.RecentQuarantine, error) {
+	const maxAge, maxCount = 24 * time.Hour, 3
+	quarantine, err := p.Quarantined(tx, service)
+	if err != nil {
+		return nil, err
+	}
+	var recent []*donav1.RecentQuarantine
+	for _, v := range quarantine.Variants {
+		if tx.Now().Sub(time.UnixMilli(v.SinceMs)) < maxAge {
+			recent = append(recent, &donav1.RecentQuarantine{Variant: v.Variant, RolloutId: v.RolloutId, Reason: v.Reason, SinceUnixMs: v.SinceMs})
+		}
+	}
+	slices.SortStableFunc(recent, func(a, b *donav1.RecentQuarantine) int { return cmp.Compare(b.SinceUnixMs, a.SinceUnixMs) })
+	return recent[:min(len(recent), maxCount)], nil
 }

@@ -151,17 +151,18 @@ func (x *ListServiceSummariesReply) GetTotal() uint32 {
 }
 
 type ServiceSummary struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Endpoints        uint32                 `protobuf:"varint,2,opt,name=endpoints,proto3" json:"endpoints,omitempty"`                                       // registered
-	ServingEndpoints uint32                 `protobuf:"varint,3,opt,name=serving_endpoints,json=servingEndpoints,proto3" json:"serving_endpoints,omitempty"` // neither draining nor ejected
-	Flags            uint32                 `protobuf:"varint,4,opt,name=flags,proto3" json:"flags,omitempty"`                                               // including segments
-	Weights          []*VariantWeight       `protobuf:"bytes,5,rep,name=weights,proto3" json:"weights,omitempty"`
-	Rollout          *RolloutStatus         `protobuf:"bytes,6,opt,name=rollout,proto3" json:"rollout,omitempty"` // absent if there has been none
-	Stats            []*VariantStats        `protobuf:"bytes,7,rep,name=stats,proto3" json:"stats,omitempty"`     // of the 10 busiest variants
-	Error            string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`     // the service's records are corrupt; other fields may be missing
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Service           string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Endpoints         uint32                 `protobuf:"varint,2,opt,name=endpoints,proto3" json:"endpoints,omitempty"`                                       // registered
+	ServingEndpoints  uint32                 `protobuf:"varint,3,opt,name=serving_endpoints,json=servingEndpoints,proto3" json:"serving_endpoints,omitempty"` // neither draining nor ejected
+	Flags             uint32                 `protobuf:"varint,4,opt,name=flags,proto3" json:"flags,omitempty"`                                               // including segments
+	Weights           []*VariantWeight       `protobuf:"bytes,5,rep,name=weights,proto3" json:"weights,omitempty"`
+	Rollout           *RolloutStatus         `protobuf:"bytes,6,opt,name=rollout,proto3" json:"rollout,omitempty"`                                              // absent if there has been none
+	Stats             []*VariantStats        `protobuf:"bytes,7,rep,name=stats,proto3" json:"stats,omitempty"`                                                  // of the 10 busiest variants
+	Error             string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`                                                  // the service's records are corrupt; other fields may be missing
+	RecentQuarantines []*RecentQuarantine    `protobuf:"bytes,9,rep,name=recent_quarantines,json=recentQuarantines,proto3" json:"recent_quarantines,omitempty"` // up to 3 that began in the last 24 hours, newest first
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ServiceSummary) Reset() {
@@ -250,6 +251,82 @@ func (x *ServiceSummary) GetError() string {
 	return ""
 }
 
+func (x *ServiceSummary) GetRecentQuarantines() []*RecentQuarantine {
+	if x != nil {
+		return x.RecentQuarantines
+	}
+	return nil
+}
+
+// A variant that was rolled back, and is still quarantined.
+type RecentQuarantine struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	RolloutId     string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // empty if no rollout caused it
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	SinceUnixMs   int64                  `protobuf:"varint,4,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecentQuarantine) Reset() {
+	*x = RecentQuarantine{}
+	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecentQuarantine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecentQuarantine) ProtoMessage() {}
+
+func (x *RecentQuarantine) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecentQuarantine.ProtoReflect.Descriptor instead.
+func (*RecentQuarantine) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RecentQuarantine) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *RecentQuarantine) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *RecentQuarantine) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *RecentQuarantine) GetSinceUnixMs() int64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
+}
+
 type ListRolloutsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -259,7 +336,7 @@ type ListRolloutsRequest struct {
 
 func (x *ListRolloutsRequest) Reset() {
 	*x = ListRolloutsRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	mi := &file_dona_v1_insights_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -271,7 +348,7 @@ func (x *ListRolloutsRequest) String() string {
 func (*ListRolloutsRequest) ProtoMessage() {}
 
 func (x *ListRolloutsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[3]
+	mi := &file_dona_v1_insights_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -284,7 +361,7 @@ func (x *ListRolloutsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRolloutsRequest.ProtoReflect.Descriptor instead.
 func (*ListRolloutsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListRolloutsRequest) GetService() string {
@@ -303,7 +380,7 @@ type ListRolloutsReply struct {
 
 func (x *ListRolloutsReply) Reset() {
 	*x = ListRolloutsReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[4]
+	mi := &file_dona_v1_insights_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -315,7 +392,7 @@ func (x *ListRolloutsReply) String() string {
 func (*ListRolloutsReply) ProtoMessage() {}
 
 func (x *ListRolloutsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[4]
+	mi := &file_dona_v1_insights_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +405,7 @@ func (x *ListRolloutsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRolloutsReply.ProtoReflect.Descriptor instead.
 func (*ListRolloutsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListRolloutsReply) GetRollouts() []*RolloutDetail {
@@ -348,7 +425,7 @@ type GetRolloutRequest struct {
 
 func (x *GetRolloutRequest) Reset() {
 	*x = GetRolloutRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[5]
+	mi := &file_dona_v1_insights_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -360,7 +437,7 @@ func (x *GetRolloutRequest) String() string {
 func (*GetRolloutRequest) ProtoMessage() {}
 
 func (x *GetRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[5]
+	mi := &file_dona_v1_insights_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -373,7 +450,7 @@ func (x *GetRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRolloutRequest.ProtoReflect.Descriptor instead.
 func (*GetRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetRolloutRequest) GetService() string {
@@ -410,7 +487,7 @@ type RolloutDetail struct {
 
 func (x *RolloutDetail) Reset() {
 	*x = RolloutDetail{}
-	mi := &file_dona_v1_insights_proto_msgTypes[6]
+	mi := &file_dona_v1_insights_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +499,7 @@ func (x *RolloutDetail) String() string {
 func (*RolloutDetail) ProtoMessage() {}
 
 func (x *RolloutDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[6]
+	mi := &file_dona_v1_insights_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +512,7 @@ func (x *RolloutDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutDetail.ProtoReflect.Descriptor instead.
 func (*RolloutDetail) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RolloutDetail) GetStatus() *RolloutStatus {
@@ -519,7 +596,7 @@ type RolloutPoint struct {
 
 func (x *RolloutPoint) Reset() {
 	*x = RolloutPoint{}
-	mi := &file_dona_v1_insights_proto_msgTypes[7]
+	mi := &file_dona_v1_insights_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +608,7 @@ func (x *RolloutPoint) String() string {
 func (*RolloutPoint) ProtoMessage() {}
 
 func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[7]
+	mi := &file_dona_v1_insights_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +621,7 @@ func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutPoint.ProtoReflect.Descriptor instead.
 func (*RolloutPoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RolloutPoint) GetUnixMs() int64 {
@@ -585,7 +662,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -597,7 +674,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -610,7 +687,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListAuditEntriesRequest) GetService() string {
@@ -687,7 +764,7 @@ type ListAuditEntriesReply struct {
 
 func (x *ListAuditEntriesReply) Reset() {
 	*x = ListAuditEntriesReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +776,7 @@ func (x *ListAuditEntriesReply) String() string {
 func (*ListAuditEntriesReply) ProtoMessage() {}
 
 func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +789,7 @@ func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesReply.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListAuditEntriesReply) GetEntries() []*AuditEntry {
@@ -751,7 +828,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +840,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +853,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AuditEntry) GetSeq() uint64 {
@@ -839,7 +916,7 @@ type EvidenceRef struct {
 
 func (x *EvidenceRef) Reset() {
 	*x = EvidenceRef{}
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +928,7 @@ func (x *EvidenceRef) String() string {
 func (*EvidenceRef) ProtoMessage() {}
 
 func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +941,7 @@ func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvidenceRef.ProtoReflect.Descriptor instead.
 func (*EvidenceRef) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EvidenceRef) GetKind() string {
@@ -898,7 +975,7 @@ type GetEvidenceRequest struct {
 
 func (x *GetEvidenceRequest) Reset() {
 	*x = GetEvidenceRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +987,7 @@ func (x *GetEvidenceRequest) String() string {
 func (*GetEvidenceRequest) ProtoMessage() {}
 
 func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1000,7 @@ func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceRequest.ProtoReflect.Descriptor instead.
 func (*GetEvidenceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetEvidenceRequest) GetService() string {
@@ -949,7 +1026,7 @@ type GetEvidenceReply struct {
 
 func (x *GetEvidenceReply) Reset() {
 	*x = GetEvidenceReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -961,7 +1038,7 @@ func (x *GetEvidenceReply) String() string {
 func (*GetEvidenceReply) ProtoMessage() {}
 
 func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -974,7 +1051,7 @@ func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceReply.ProtoReflect.Descriptor instead.
 func (*GetEvidenceReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetEvidenceReply) GetData() []byte {
@@ -997,7 +1074,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1086,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1099,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExplainRequest) GetService() string {
@@ -1075,7 +1152,7 @@ type ExplainReply struct {
 
 func (x *ExplainReply) Reset() {
 	*x = ExplainReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1164,7 @@ func (x *ExplainReply) String() string {
 func (*ExplainReply) ProtoMessage() {}
 
 func (x *ExplainReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1177,7 @@ func (x *ExplainReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainReply.ProtoReflect.Descriptor instead.
 func (*ExplainReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExplainReply) GetVersion() uint64 {
@@ -1163,7 +1240,7 @@ type ExplainStage struct {
 
 func (x *ExplainStage) Reset() {
 	*x = ExplainStage{}
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1252,7 @@ func (x *ExplainStage) String() string {
 func (*ExplainStage) ProtoMessage() {}
 
 func (x *ExplainStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1265,7 @@ func (x *ExplainStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainStage.ProtoReflect.Descriptor instead.
 func (*ExplainStage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExplainStage) GetName() string {
@@ -1225,7 +1302,7 @@ type ExplainedFlag struct {
 
 func (x *ExplainedFlag) Reset() {
 	*x = ExplainedFlag{}
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1314,7 @@ func (x *ExplainedFlag) String() string {
 func (*ExplainedFlag) ProtoMessage() {}
 
 func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1327,7 @@ func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedFlag.ProtoReflect.Descriptor instead.
 func (*ExplainedFlag) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExplainedFlag) GetFlag() string {
@@ -1302,7 +1379,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\x19ListServiceSummariesReply\x123\n" +
 	"\bservices\x18\x01 \x03(\v2\x17.dona.v1.ServiceSummaryR\bservices\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\rR\x05total\"\xb2\x02\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\xfc\x02\n" +
 	"\x0eServiceSummary\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x01(\rR\tendpoints\x12+\n" +
@@ -1311,7 +1388,14 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\aweights\x18\x05 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x120\n" +
 	"\arollout\x18\x06 \x01(\v2\x16.dona.v1.RolloutStatusR\arollout\x12+\n" +
 	"\x05stats\x18\a \x03(\v2\x15.dona.v1.VariantStatsR\x05stats\x12\x14\n" +
-	"\x05error\x18\b \x01(\tR\x05error\"/\n" +
+	"\x05error\x18\b \x01(\tR\x05error\x12H\n" +
+	"\x12recent_quarantines\x18\t \x03(\v2\x19.dona.v1.RecentQuarantineR\x11recentQuarantines\"\x87\x01\n" +
+	"\x10RecentQuarantine\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\"\n" +
+	"\rsince_unix_ms\x18\x04 \x01(\x03R\vsinceUnixMs\"/\n" +
 	"\x13ListRolloutsRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"G\n" +
 	"\x11ListRolloutsReply\x122\n" +
@@ -1425,73 +1509,75 @@ func file_dona_v1_insights_proto_rawDescGZIP() []byte {
 	return file_dona_v1_insights_proto_rawDescData
 }
 
-var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_dona_v1_insights_proto_goTypes = []any{
 	(*ListServiceSummariesRequest)(nil), // 0: dona.v1.ListServiceSummariesRequest
 	(*ListServiceSummariesReply)(nil),   // 1: dona.v1.ListServiceSummariesReply
 	(*ServiceSummary)(nil),              // 2: dona.v1.ServiceSummary
-	(*ListRolloutsRequest)(nil),         // 3: dona.v1.ListRolloutsRequest
-	(*ListRolloutsReply)(nil),           // 4: dona.v1.ListRolloutsReply
-	(*GetRolloutRequest)(nil),           // 5: dona.v1.GetRolloutRequest
-	(*RolloutDetail)(nil),               // 6: dona.v1.RolloutDetail
-	(*RolloutPoint)(nil),                // 7: dona.v1.RolloutPoint
-	(*ListAuditEntriesRequest)(nil),     // 8: dona.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesReply)(nil),       // 9: dona.v1.ListAuditEntriesReply
-	(*AuditEntry)(nil),                  // 10: dona.v1.AuditEntry
-	(*EvidenceRef)(nil),                 // 11: dona.v1.EvidenceRef
-	(*GetEvidenceRequest)(nil),          // 12: dona.v1.GetEvidenceRequest
-	(*GetEvidenceReply)(nil),            // 13: dona.v1.GetEvidenceReply
-	(*ExplainRequest)(nil),              // 14: dona.v1.ExplainRequest
-	(*ExplainReply)(nil),                // 15: dona.v1.ExplainReply
-	(*ExplainStage)(nil),                // 16: dona.v1.ExplainStage
-	(*ExplainedFlag)(nil),               // 17: dona.v1.ExplainedFlag
-	nil,                                 // 18: dona.v1.AuditEntry.DetailEntry
-	(*VariantWeight)(nil),               // 19: dona.v1.VariantWeight
-	(*RolloutStatus)(nil),               // 20: dona.v1.RolloutStatus
-	(*VariantStats)(nil),                // 21: dona.v1.VariantStats
-	(*StartRolloutRequest)(nil),         // 22: dona.v1.StartRolloutRequest
-	(*Comparison)(nil),                  // 23: dona.v1.Comparison
-	(*structpb.Struct)(nil),             // 24: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 25: dona.v1.Endpoint
-	(Reason)(0),                         // 26: dona.v1.Reason
+	(*RecentQuarantine)(nil),            // 3: dona.v1.RecentQuarantine
+	(*ListRolloutsRequest)(nil),         // 4: dona.v1.ListRolloutsRequest
+	(*ListRolloutsReply)(nil),           // 5: dona.v1.ListRolloutsReply
+	(*GetRolloutRequest)(nil),           // 6: dona.v1.GetRolloutRequest
+	(*RolloutDetail)(nil),               // 7: dona.v1.RolloutDetail
+	(*RolloutPoint)(nil),                // 8: dona.v1.RolloutPoint
+	(*ListAuditEntriesRequest)(nil),     // 9: dona.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesReply)(nil),       // 10: dona.v1.ListAuditEntriesReply
+	(*AuditEntry)(nil),                  // 11: dona.v1.AuditEntry
+	(*EvidenceRef)(nil),                 // 12: dona.v1.EvidenceRef
+	(*GetEvidenceRequest)(nil),          // 13: dona.v1.GetEvidenceRequest
+	(*GetEvidenceReply)(nil),            // 14: dona.v1.GetEvidenceReply
+	(*ExplainRequest)(nil),              // 15: dona.v1.ExplainRequest
+	(*ExplainReply)(nil),                // 16: dona.v1.ExplainReply
+	(*ExplainStage)(nil),                // 17: dona.v1.ExplainStage
+	(*ExplainedFlag)(nil),               // 18: dona.v1.ExplainedFlag
+	nil,                                 // 19: dona.v1.AuditEntry.DetailEntry
+	(*VariantWeight)(nil),               // 20: dona.v1.VariantWeight
+	(*RolloutStatus)(nil),               // 21: dona.v1.RolloutStatus
+	(*VariantStats)(nil),                // 22: dona.v1.VariantStats
+	(*StartRolloutRequest)(nil),         // 23: dona.v1.StartRolloutRequest
+	(*Comparison)(nil),                  // 24: dona.v1.Comparison
+	(*structpb.Struct)(nil),             // 25: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 26: dona.v1.Endpoint
+	(Reason)(0),                         // 27: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
 	2,  // 0: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
-	19, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
-	20, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
-	21, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
-	6,  // 4: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
-	20, // 5: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
-	22, // 6: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
-	7,  // 7: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	23, // 8: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
-	21, // 9: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	21, // 10: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
-	10, // 11: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	18, // 12: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	11, // 13: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	24, // 14: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	16, // 15: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	25, // 16: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	17, // 17: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	26, // 18: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	0,  // 19: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	3,  // 20: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	5,  // 21: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	8,  // 22: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	12, // 23: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	14, // 24: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	1,  // 25: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	4,  // 26: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	6,  // 27: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	9,  // 28: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	13, // 29: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	15, // 30: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	25, // [25:31] is the sub-list for method output_type
-	19, // [19:25] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	20, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
+	21, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
+	22, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
+	3,  // 4: dona.v1.ServiceSummary.recent_quarantines:type_name -> dona.v1.RecentQuarantine
+	7,  // 5: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
+	21, // 6: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
+	23, // 7: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
+	8,  // 8: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
+	24, // 9: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	22, // 10: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	22, // 11: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	11, // 12: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
+	19, // 13: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	12, // 14: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	25, // 15: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	17, // 16: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	26, // 17: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	18, // 18: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	27, // 19: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	0,  // 20: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	4,  // 21: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	6,  // 22: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	9,  // 23: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	13, // 24: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	15, // 25: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	1,  // 26: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	5,  // 27: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	7,  // 28: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	10, // 29: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	14, // 30: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	16, // 31: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	26, // [26:32] is the sub-list for method output_type
+	20, // [20:26] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }
@@ -1506,7 +1592,7 @@ func file_dona_v1_insights_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_insights_proto_rawDesc), len(file_dona_v1_insights_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
