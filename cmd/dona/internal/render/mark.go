@@ -65,3 +65,20 @@ func (p *Printed) Add(mark string) bool {
 	p.gists[gist] = true
 	return isNew
 }
+
+// Warned remembers the warnings of rollouts, so that each is printed once. The zero value is empty.
+type Warned struct{ gists map[string]bool }
+
+// Add records the warnings of a rollout, which may be nil, and returns the new ones.
+func (w *Warned) Add(st *donav1.RolloutStatus) (warnings []string) {
+	if w.gists == nil {
+		w.gists = map[string]bool{}
+	}
+	for _, warning := range st.GetWarnings() {
+		if key := st.GetId() + "\n" + gist(warning); !w.gists[key] {
+			w.gists[key] = true
+			warnings = append(warnings, Clean(st.GetService()+": "+warning))
+		}
+	}
+	return warnings
+}

@@ -58,6 +58,7 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 // required, it calls stop with the result of dona run.
 func progress(log *slog.Logger, stop context.CancelCauseFunc) func(*donav1.VariantStatus) bool {
 	var printed render.Printed
+	var warnings render.Warned
 	var warned bool
 	return func(v *donav1.VariantStatus) bool {
 		if v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {
@@ -65,6 +66,9 @@ func progress(log *slog.Logger, stop context.CancelCauseFunc) func(*donav1.Varia
 		}
 		if line, mark := render.VariantLine(v); printed.Add(mark) {
 			log.Info(line)
+		}
+		for _, warning := range warnings.Add(render.CurrentRollout(v)) {
+			log.Warn(warning)
 		}
 		if v.GetStop() {
 			stop(verdict(v))

@@ -48,7 +48,7 @@ func deployStartCommand(a *cliapp.App) *cobra.Command {
 		Use:   "start SERVICE --release NUMBER --strategy STRATEGY",
 		Short: "Deploy a release",
 		Example: `  dona deploy start checkout --release 7 --strategy canary --stable v1 --gate compare \
-    --region eu-west --steps 5,25,100 --step 30s --watch`,
+    --region eu-west --watch`,
 		Long: `The deployment waits until the release's variant has an endpoint in each --region and none
 of another release, then shifts traffic:
 
@@ -180,6 +180,7 @@ func deployWatchCommand(a *cliapp.App) *cobra.Command {
 // watchDeployment watches a deployment until it ends. An empty id selects the latest one.
 func watchDeployment(a *cliapp.App, c *cliapp.Conn, service, id string) error {
 	var mark string
+	var warned render.Warned
 	return a.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
 		if id == "" && len(reply.GetDeployments()) > 0 {
 			id = reply.GetDeployments()[0].GetId()
@@ -192,6 +193,9 @@ func watchDeployment(a *cliapp.App, c *cliapp.Conn, service, id string) error {
 			return true, cliapp.Failf("NOT_FOUND", "%s has no deployment %s", service, limits.Quote(id))
 		}
 		d := reply.GetDeployments()[i]
+		if d.GetState() == donav1.Deployment_STATE_RUNNING && !render.Ended(reply.GetRollout().GetState()) {
+			warnAboutRollout(a, &warned, reply.GetRollout())
+		}
 		if err := showDeployment(a, reply, d, &mark); err != nil {
 			return true, err
 		}

@@ -54,6 +54,7 @@ func showRollout(a *cliapp.App, c *cliapp.Conn, service string) error {
 	if reply.GetRollout() == nil {
 		return noRollout(service)
 	}
+	warnAboutRollout(a, &render.Warned{}, reply.GetRollout())
 	return a.Print(reply.GetRollout(), func() []string { return a.Style().Block(render.RolloutOf(reply)) })
 }
 

@@ -21,6 +21,7 @@ type watcher struct {
 	*cliapp.App
 	exitOnApproval bool
 	printed        render.Printed
+	warned         render.Warned
 }
 
 func watchCommand(a *cliapp.App) *cobra.Command {
@@ -142,9 +143,21 @@ func (w *watcher) warnAboutSharedEnv(service, rolledBack string) {
 	}
 }
 
+// warnAboutRollout prints the new warnings of a rollout, which may be nil. With --json, they are
+// only a field of its status.
+func warnAboutRollout(a *cliapp.App, warned *render.Warned, st *donav1.RolloutStatus) {
+	if a.JSON {
+		return
+	}
+	for _, warning := range warned.Add(st) {
+		a.Note("warning: " + warning)
+	}
+}
+
 // show prints one status: message with --json, view on a terminal, and otherwise line unless
 // it repeats an earlier one.
 func (w *watcher) show(message proto.Message, view render.Rollout, line, mark string) error {
+	warnAboutRollout(w.App, &w.warned, view.Status)
 	switch {
 	case w.JSON:
 		return w.PrintProto(message)

@@ -67,25 +67,50 @@ func TestWatchVariant(t *testing.T) {
 		"no result":      {"--json --max-wait 50ms", nil, 10, `"code":"WAIT_EXPIRED"`, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			listener, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			server := grpc.NewServer()
-			donav1.RegisterVariantsServer(server, &scriptedHost{statuses: c.statuses})
-			go func() { _ = server.Serve(listener) }()
-			defer server.Stop()
-
-			var stdout, stderr bytes.Buffer
-			a := cliapp.New(nil, &stdout, &stderr, func(string) string { return "" })
-			cmd := watchCommand(a)
-			cmd.SilenceErrors, cmd.SilenceUsage = true, true
-			a.AddFlags(cmd.Flags())
-			cmd.SetArgs(strings.Fields("web --variant v2 --host " + listener.Addr().String() + " " + c.flags))
-			exit := a.Finish(t.Context(), cmd.ExecuteContext(t.Context()), nil)
-			if output := stdout.String() + stderr.String(); exit != c.exit || !strings.Contains(output, c.want) || strings.Count(stdout.String(), "\n") != c.lines {
+			exit, stdout, stderr := watchScript(t, c.flags, c.statuses...)
+			if output := stdout + stderr; exit != c.exit || !strings.Contains(output, c.want) || strings.Count(stdout, "\n") != c.lines {
 				t.Errorf("exit %d, want %d, %d lines and %q:\n%s", exit, c.exit, c.lines, c.want, output)
 			}
 		})
 	}
+}
+
+func TestWatchPrintsEachWarningOnce(t *testing.T) {
+	const rolling = `state: STATE_ROLLING_OUT rollout {service: "web" canary_variant: "v2" state: STATE_PROGRESSING `
+	statuses := []string{
+		rolling + `}`,
+		rolling + `warnings: "3 pages were loaded"}`,
+		rolling + `step_index: 1 warnings: ["4 pages were loaded", "another"]}`,
+		"state: STATE_SERVING outcome: OUTCOME_PROMOTED",
+	}
+	exit, _, stderr := watchScript(t, "", statuses...)
+	if want := "dona: warning: web: 3 pages were loaded\ndona: warning: web: another\n"; exit != 0 || stderr != want {
+		t.Errorf("exit %d and stderr %q, want 0 and %q", exit, stderr, want)
+	}
+	exit, stdout, stderr := watchScript(t, "--json", statuses...)
+	if exit != 0 || stderr != "" || !strings.Contains(stdout, "another") {
+		t.Errorf("--json gives exit %d, stderr %q and stdout %s", exit, stderr, stdout)
+	}
+}
+
+// watchScript runs dona rollout watch --variant against a scriptedHost.
+func watchScript(t *testing.T, flags string, statuses ...string) (exit int, stdout, stderr string) {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	donav1.RegisterVariantsServer(server, &scriptedHost{statuses: statuses})
+	go func() { _ = server.Serve(listener) }()
+	defer server.Stop()
+
+	var out, errOut bytes.Buffer
+	a := cliapp.New(nil, &out, &errOut, func(string) string { return "" })
+	cmd := watchCommand(a)
+	cmd.SilenceErrors, cmd.SilenceUsage = true, true
+	a.AddFlags(cmd.Flags())
+	cmd.SetArgs(strings.Fields("web --variant v2 --host " + listener.Addr().String() + " " + flags))
+	exit = a.Finish(t.Context(), cmd.ExecuteContext(t.Context()), nil)
+	return exit, out.String(), errOut.String()
 }
