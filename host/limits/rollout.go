@@ -71,8 +71,8 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Description: "Canary requests required in each step. Default: %s, which the compare gate counts over all steps.",
 	}, {
 		Field: "evidence_wait_seconds", Key: "evidence_wait", Flag: "evidence-wait", Value: &r.EvidenceWaitSeconds, Unit: time.Second, Max: MaxStepSeconds, Default: "10m",
-		Usage:       "how much longer than its duration a step of --gate compare waits for more evidence",
-		Description: "How much longer than its duration a step of the compare gate waits for more evidence. Default: %s.",
+		Usage:       "how much longer than its duration a step of --gate compare waits for more evidence; custom steps wait only if you set it",
+		Description: "How much longer than its duration a step of the compare gate waits for more evidence. Default: %s with the default steps; custom steps wait only if you set it.",
 	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
 		Usage:       "the service gets no requests: decide on queries or approvals, or with --gate compare on health alone",

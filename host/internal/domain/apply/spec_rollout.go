@@ -63,6 +63,8 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 		var name string
 		if has(v, "gate") {
 			name = gates[gate]
+		} else if comparison.SelectedAsAdvisory(r) { // a default gate would decide in its place
+			name = comparison.Gate
 		}
 		if _, ok := limits.SelectGate(r, name); !ok {
 			locate(v, "gate").Refuse("cannot be threshold with a check of the sequential provider, which replaces it")
@@ -78,6 +80,9 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 
 // splitGate reverses limits.SelectGate. It returns the gate's index and the other checks.
 func splitGate(queries []*donav1.AnalysisQuery, gates []string) (int32, []*donav1.AnalysisQuery) {
+	if comparison.SelectedAsAdvisory(&donav1.StartRolloutRequest{Analysis: queries}) {
+		return int32(slices.Index(gates, comparison.Gate)), queries
+	}
 	others := slices.Clip(queries[:max(len(queries)-1, 0)])
 	for i, gate := range gates {
 		r := &donav1.StartRolloutRequest{Analysis: others}
@@ -195,7 +200,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"failure_limit", count(&q.FailureLimit), "Breaching measurements tolerated per step."},
 		{"skip_steps", count(&q.SkipSteps), "Leading steps in which the check does not apply."},
 		{"when", enum(&q.When, "continuous", "each-step", "before-traffic").with(notNull), "Run the check repeatedly (default), once in each step, or once before any traffic."},
-		{"advisory", boolean(&q.Advisory), "Record the result without affecting the rollout."},
+		{"advisory", boolean(&q.Advisory), "Record the result without affecting the rollout. For the compare gate, list {name: " + comparison.CheckName + ", provider: " + comparison.Provider + ", advisory: true}."},
 	}).then(func(v strict.Value) {
 		q.NoMaxValue, q.HasMinValue = !has(v, "max"), has(v, "min")
 		switch {
@@ -208,6 +213,9 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		checkPart(v, func(t *donav1.StartRolloutRequest) {
 			t.Analysis = append(t.Analysis, proto.CloneOf(q))
 			t.Analysis[0].SkipSteps, t.Analysis[0].IntervalSeconds = 0, 0 // these depend on the steps
+			if comparison.IsGate(q) {
+				t.Analysis[0].Advisory = false // this depends on the other checks
+			}
 		})
 	})
 }

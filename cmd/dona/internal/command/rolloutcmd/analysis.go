@@ -16,6 +16,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
@@ -57,7 +58,7 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "breaching measurements to tolerate in each step, as `NAME=COUNT` (default 0)")
 	fl.StringArrayVar(&q.skip, "skip-steps", nil, "skip a check in the first COUNT steps, as `NAME=COUNT`")
 	fl.StringArrayVar(&q.when, "when", nil, "run a check once instead of repeatedly, as `NAME=WHEN`; WHEN is each-step or before-traffic")
-	fl.StringArrayVar(&q.advisory, "advisory", nil, "record the check `NAME`, but do not let it affect the rollout; repeatable")
+	fl.StringArrayVar(&q.advisory, "advisory", nil, "record the check `NAME`, but do not let it affect the rollout; compare names the built-in comparison; repeatable")
 	fl.StringVar(&q.file, "analysis-file", "", "JSON file with additional checks, - for stdin")
 }
 
@@ -167,11 +168,16 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 	if err != nil {
 		return nil, err
 	}
+	var advisoryComparison bool
 	for _, name := range q.advisory {
-		if byName[name] == nil {
+		switch {
+		case byName[name] != nil:
+			byName[name].Advisory = true
+		case name == comparison.Gate, name == comparison.CheckName:
+			advisoryComparison = true
+		default:
 			return nil, cliapp.Usagef("--advisory refers to %s, which no --query or --provider defines", limits.Quote(name))
 		}
-		byName[name].Advisory = true
 	}
 	for _, query := range out {
 		query.NoMaxValue = !hasMax[query.GetName()]
@@ -186,7 +192,11 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 		return nil, cliapp.Usagef("--prometheus requires at least one --query")
 	}
 	fromFile, err := q.read(a)
-	return append(out, fromFile...), err
+	out = append(out, fromFile...)
+	if !advisoryComparison {
+		return out, err
+	}
+	return append(slices.DeleteFunc(out, comparison.IsGate), comparison.AdvisoryQuery()), err
 }
 
 func parseNumber(text string) (float64, error) {

@@ -143,6 +143,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 	if r.Analysis, err = queries.parse(a); err != nil {
 		return nil, err
 	}
+	if gate == "" && comparison.SelectedAsAdvisory(r) { // the default gate would decide in its place
+		gate = comparison.Gate
+	}
 	check, ok := limits.SelectGate(r, gate)
 	if !ok {
 		return nil, cliapp.Usagef("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
@@ -152,6 +155,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 	}
 	if gate == comparison.Gate {
 		comparison.DefaultLimits(r, f.set.Changed("max-error"), f.set.Changed("min-requests"))
+	}
+	if warning := comparison.StepsWarning(r, limits.DefaultTemplate(), "--evidence-wait 10m"); warning != "" {
+		a.Warnf("%s", warning)
 	}
 	// A sequential test cannot use 0, so --max-error 0 selects config.limit.
 	limit := float64(100*r.MaxErrorPercent+r.MaxErrorFraction) / 100

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -35,10 +36,10 @@ func startCommand(a *cliapp.App) *cobra.Command {
 
   # Wait for approval, then send 0.5% of the traffic for two minutes.
   dona rollout start checkout --canary v2 --stable v1 --gate compare \
-    --steps 0:approve,0.5:2m,25,100 --reshuffle
+    --steps 0:approve,0.5:2m,25,100 --evidence-wait 10m --reshuffle
 
   # Add a check from an analysis plugin.
-  dona rollout start checkout --canary v2 --stable v1 --gate compare --steps 5,25,100 \
+  dona rollout start checkout --canary v2 --stable v1 --gate compare \
     --prometheus http://127.0.0.1:9090 \
     --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="{{canary}}"}[1m])))' \
     --max p99=0.5
@@ -53,6 +54,7 @@ at the current step.
 The gate evaluates the calls that clients report. --gate compare is recommended:
 it tests whether the canary is worse than stable, and needs no thresholds.
 An error or latency limit that you set replaces that part of the comparison.
+With --advisory compare, your own checks receive the comparison and decide instead.
 
 --analysis-file accepts every setting of a check: a JSON array of
 dona.v1.AnalysisQuery, or an object with that array under "analysis".
@@ -146,7 +148,9 @@ func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutReq
 	}
 	warnAboutBackends(a, c, request)
 	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
-	if sequential, _ := limits.SelectGate(request, ""); sequential == nil && !f.settings.set.Changed("gate") && !request.NoTraffic {
+	sequential, _ := limits.SelectGate(request, "")
+	choseGate := sequential != nil || f.settings.set.Changed("gate") || comparison.SelectedAsAdvisory(request)
+	if !choseGate && !request.NoTraffic {
 		a.Warnf("the default --gate threshold often rolls back a healthy canary; --gate compare is recommended")
 	}
 	if !f.watch {
