@@ -29,7 +29,7 @@ export function served(rule: FlagRule, enabled: boolean) {
   if (isSegment(rule.flag)) return rules ?? "No rules";
   const points = 100 * num(rule.rollout_percent) + num(rule.rollout_fraction);
   const fallback = result(rule, rule.default_variant);
-  const stages = [rules, points && `${result(rule, rule.rollout_variant)} for ${share(points)} of units`].filter(
+  const stages = [rules, points && `${result(rule, rule.rollout_variant)} for ${share(points)} of users`].filter(
     Boolean,
   );
   if (!enabled || !stages.length) return `Always ${fallback}`;

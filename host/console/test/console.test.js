@@ -32,6 +32,7 @@ let failed = false;
 
 const button = (name, within = page) => within.getByRole("button", { name, exact: true });
 const card = (name) => page.getByRole("region", { name, exact: true });
+const cause = () => page.getByRole("alert", { name: "Cause of the rollback" });
 const dialog = () => page.getByRole("dialog");
 const sees = (text, within = page) => within.getByText(text).first().waitFor();
 const seesState = (text) => sees(text, page.locator(".page-head .badge"));
@@ -205,10 +206,12 @@ step("watches a rollback and opens its evidence", async () => {
   canaryStatus = 500;
   await seesState("Rolled back");
   await stopTraffic();
-  await sees(
-    /v2 was rolled back at the 60% step because it failed the error rate check \(\d+ of \d+/,
-    page.getByRole("alert"),
-  );
+  await sees("v2 was rolled back at the 60% step because it failed the error rate check", cause());
+  const headline = await cause().getByRole("heading").textContent();
+  assert.match(headline, /^\d+ of \d+/);
+  assert.equal(`built-in gate: ${headline}`, (await status("web")).rollout.reason);
+  await sees("counts at the verdict", cause());
+  await sees("Failures only", card("Error rate"));
   await sees("at most 20", card("Checks").getByRole("row", { name: /Error rate.*Breach/ }));
   await sees("rollout.rollback", card("Events"));
   await button("View evidence").click();
@@ -221,11 +224,18 @@ step("watches a rollback and opens its evidence", async () => {
   await inspect();
 });
 
+step("links a quarantined variant in the overview to its rollback", async () => {
+  await open("");
+  await inspect("overview-quarantine");
+  await card("Services").getByRole("link", { name: "v2", exact: true }).click();
+  await sees("v2 was rolled back", cause());
+});
+
 step("shows the paths of a comparison as text", async () => {
   const json = JSON.parse(await dona("rollout report web --json"));
   const route = `GET /${markup}`;
-  const symptoms = [{ symptom: "not-found", requests: "15", clients: ["14"] }];
-  const canary = { requests: "20", clients: "15", sticky_clients: "15", symptoms };
+  const symptoms = [{ symptom: "not-found", requests: "15", clients: ["19"], visitors: "14" }];
+  const canary = { requests: "20", clients: "20", sticky_clients: "20", visitors: "15", symptoms };
   json.comparison = { all: { canary }, routes: [{ route, canary }], accepted: [`empty:${route}`] };
   const reason = `${route} returned 404`;
   Object.assign(json.status, {
@@ -233,12 +243,47 @@ step("shows the paths of a comparison as text", async () => {
     seconds_left: 90,
     difference: `not-found:${route}`,
     reason,
+    warnings: [`browsers load ${markup} without --sticky`],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
-  await sees(/15 \(75%\) · 14 visitors/, card("Comparison").getByRole("row", { name: route }));
+  await sees("15 of 20 requests (75%) · 14 of 15 visitors", card("Comparison").getByRole("row", { name: route }));
+  await sees(`Browsers load ${markup} without --sticky`, page.locator(".notice.warn"));
   await sees(reason);
   await sees("About 1m 30s left");
   await inspect("comparison");
+  await page.unroute("**/GetRollout");
+});
+
+step("marks the cause of a rollback wherever the canary is worse", async () => {
+  const json = JSON.parse(await dona("rollout report web --json"));
+  const cohort = (missing) => ({ requests: "40", symptoms: [{ symptom: "not-found", requests: missing }] });
+  const traffic = (route, canary, stable) => ({ route, canary: cohort(canary), stable: cohort(stable) });
+  json.comparison = {
+    all: traffic(undefined, "30", "10"),
+    routes: [traffic("GET /scanned", "10", "10")],
+    rejected_routes: [traffic("GET /app.js", "20", "0")],
+  };
+  const finding = "GET /app.js returned 404 for 20 of 40 requests on v2, and 0 of 40 on v1";
+  const command = "dona rollout accept web --variant v2";
+  const reason = `${finding}; if that is intended, run: ${command}`;
+  Object.assign(json.status, {
+    difference: "not-found:GET /app.js",
+    reason,
+    analysis: [{ name: "built-in comparison", verdict: "VERDICT_BREACH", detail: reason }],
+  });
+  await page.route("**/GetRollout", (request) => request.fulfill({ json }));
+  await cause().getByRole("heading", { name: finding, exact: true }).waitFor();
+  assert.equal(await cause().locator("code").textContent(), command);
+  const rows = card("Comparison").locator("tbody tr");
+  const names = (found) => found.locator("td:first-child").allTextContents();
+  assert.deepEqual(await names(rows), ["All routes", "GET /app.js", "GET /scanned"]);
+  const marked = () => names(rows.filter({ has: page.locator(".badge.bad") }));
+  assert.deepEqual(await marked(), ["All routes", "GET /app.js"]);
+  await sees("because it failed the comparison check", cause());
+  await inspect("rollback-cause");
+  Object.assign(json.status, { difference: undefined, reason: "as in an older record" });
+  await sees("as in an older record", cause());
+  assert.deepEqual(await marked(), ["All routes", "GET /app.js"]);
   await page.unroute("**/GetRollout");
 });
 
@@ -306,7 +351,7 @@ step("creates a segment and a flag, and shows their exact definitions", async ()
   await sees("sounds_like", page.getByRole("alert"));
   await field("Rule 2").fill(`segment(staff) and city in "Washington, DC",Paris -> "${markup}"`);
   await button("Move up rule 2").click();
-  await field("Percentage of units").fill("12.5");
+  await field("Percentage of users").fill("12.5");
   await field("Value for that percentage").fill("dark");
   await button("Review changes").click();
   await sees("Moves 12.5% of the users that match no rule", dialog());
@@ -325,7 +370,7 @@ step("creates a segment and a flag, and shows their exact definitions", async ()
 
 step("merges an edit with a concurrent change only on request", async () => {
   await link("Edit").click();
-  await field("Percentage of units").fill("50");
+  await field("Percentage of users").fill("50");
   await field("Owner").fill("");
   await button("Review changes").click();
   await sees("Moves 37.5%", dialog());
@@ -336,7 +381,7 @@ step("merges an edit with a concurrent change only on request", async () => {
   await sees("Choose Cancel to see that change", dialog());
   await confirm("Cancel");
   assert.deepEqual(await stored("theme"), theirs);
-  assert.equal(await field("Percentage of units").inputValue(), "50");
+  assert.equal(await field("Percentage of users").inputValue(), "50");
   await inspect("conflict");
   await button("Continue with my edits").click();
   await sees("stays disabled");
@@ -352,7 +397,7 @@ step("merges an edit with a concurrent change only on request", async () => {
 
   // The same race on this flag is one.
   await link("Edit").click();
-  await field("Percentage of units").fill("60");
+  await field("Percentage of users").fill("60");
   await page.route("**/Apply", (route) => dona("flag set web theme --percent 7").then(() => route.continue()), {
     times: 1,
   });
@@ -481,12 +526,12 @@ step("shows errors beside their fields, joins pasted IDs and warns about rules",
   await field("Name").fill("offer.v2");
   await addItem("Rule", 1, "");
   await addItem("Rule", 2, "plan <em>is pro -> true");
-  assert.equal(await field("Percentage of units").inputValue(), "", "a rule must not leave the flag on for everyone");
-  await field("Percentage of units").fill("200");
+  assert.equal(await field("Percentage of users").inputValue(), "", "a rule must not leave the flag on for everyone");
+  await field("Percentage of users").fill("200");
   await button("Review changes").click();
   await sees("Unknown operator", card("Rules"));
   assert.match(await errorOf("Rule 2"), /^Unknown operator "<em>is".*starts_with/);
-  assert.match(await errorOf("Percentage of units"), /100/);
+  assert.match(await errorOf("Percentage of users"), /100/);
   assert.equal(await errorOf("Rule 1"), "");
   await field("Rule 2").and(page.locator(":focus")).waitFor();
   await page.getByText("Operators and examples").click();
@@ -522,7 +567,7 @@ step("shows errors beside their fields, joins pasted IDs and warns about rules",
   assert.equal(await errorOf("Rule 2"), "");
   await page.keyboard.insertText(" and total > 1,500 -> false");
   await field("Rule 1").fill("100% -> true");
-  await field("Percentage of units").fill("");
+  await field("Percentage of users").fill("");
   await button("Review changes").click();
   await sees("rule 2 is unreachable", dialog());
   await sees("1500 or 1.500", dialog());
@@ -536,10 +581,10 @@ step("creates a routing flag", async () => {
   await field("Name").fill("route");
   await field("Default value").fill("true");
   await page.getByRole("combobox").selectOption("routing");
-  await field("Percentage of units").fill("1");
+  await field("Percentage of users").fill("1");
   await field("Variant for that percentage").fill("v1");
   await save();
-  await sees("variant v1 for 1% of units; otherwise normal routing", card("Details"));
+  await sees("variant v1 for 1% of users; otherwise normal routing", card("Details"));
   await control("Delete");
 });
 
@@ -853,7 +898,7 @@ step("acts as the operator through dona ui, and only with its link", async () =>
   await page.getByRole("link", { name: "Audit log" }).click();
   await sees(/admin\/operator.*disabled true/, page.locator(".timeline"));
   await page.goto(`${local}/ui/#/services/shop/flags/on/edit`);
-  await field("Percentage of units").fill("2");
+  await field("Percentage of users").fill("2");
   await save();
   const tab = await page.context().newPage();
   await tab.goto(`${local}/ui/#/services/shop/flags/on`);

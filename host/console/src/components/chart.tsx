@@ -8,6 +8,8 @@ import { Card, Empty } from "./layout";
 type Values = (number | null)[];
 type Props = {
   title: string;
+  /** What the values count. */
+  note: string;
   /** Unix seconds. */
   times: number[];
   stable: Values;
@@ -115,7 +117,7 @@ function Plot({ title, times, stable, canary, format, limit, onHover }: Props & 
 
 /** Plots canary beside stable. The legend shows the hovered values, or else the mean or the last measured. */
 export function Chart(props: Props) {
-  const { title, times, stable, canary, names, format, limit, average } = props;
+  const { title, note, times, stable, canary, names, format, limit, average } = props;
   const [hover, setHover] = useState<number | undefined>(undefined);
   const reading = (values: Values) => {
     const measured = values.filter((v) => v !== null);
@@ -134,6 +136,7 @@ export function Chart(props: Props) {
   const caption = hover === undefined ? summaryName : clock(Number(times[hover]) * 1000);
   return (
     <Card title={title} actions={<span class="note">{caption}</span>}>
+      <p class="note scope">{note}</p>
       <div class="legend">
         <span>
           <i class="stable" />

@@ -22,15 +22,36 @@ export const transition = (status: RolloutStatus) => `${status.stable_variant} â
 export const schedule = (status: RolloutStatus): RolloutStep[] =>
   status.schedule ?? status.steps?.map((step) => ({ basis_points: 100 * step })) ?? [];
 
+const stepShare = (status: RolloutStatus) => share(schedule(status)[num(status.step_index)]?.basis_points);
+
+/** The breached check that a rollout's reason names, or whose detail it repeats. */
+function decidingCheck({ analysis = [], reason = "" }: RolloutStatus) {
+  const breached = analysis.filter((check) => check.verdict === "VERDICT_BREACH" && !check.advisory);
+  return breached.find((check) => reason.startsWith(`${check.name}: `) || reason === check.detail);
+}
+
+/** Splits the reason of a rollback into its cause and the command that accepts the difference. */
+export function rollbackCause(status: RolloutStatus) {
+  const check = decidingCheck(status);
+  const { reason = "" } = status;
+  const prefix = `${check?.name}: `;
+  const text = (reason.startsWith(prefix) ? reason.slice(prefix.length) : reason).replace(/^the /, "The ");
+  const advice = /; if that is intended, run: (dona rollout accept [^;]*)/.exec(text);
+  const when = status.step_started_unix ? ` at the ${stepShare(status)} step` : "";
+  const because = check ? ` because it failed the ${checkName(check)} check` : "";
+  return {
+    summary: `${status.canary_variant} was rolled back${when}${because}`,
+    cause: advice ? text.replace(advice[0], "") : text,
+    command: advice?.[1],
+  };
+}
+
 /** One sentence on why the rollout is in its state. */
 export function explanation(status: RolloutStatus) {
   const { state, canary_variant: canary, analysis = [], reason = "" } = status;
-  const step = share(schedule(status)[num(status.step_index)]?.basis_points);
-  const breach = analysis.find((check) => check.verdict === "VERDICT_BREACH" && reason.startsWith(`${check.name}:`));
+  const step = stepShare(status);
   const missing = analysis.filter((check) => check.verdict === "VERDICT_MISSING" && !check.advisory);
   if (status.awaiting_approval) return `${canary} completed the ${step} step and needs approval to continue.`;
-  if (state === "STATE_ROLLED_BACK" && breach)
-    return `${canary} was rolled back at the ${step} step because it failed the ${checkName(breach)} check (${breach.detail}).`;
   if (state === "STATE_HOLDING" && missing.length && reason.includes("MISSING")) {
     const causes = missing.map((check) => `the ${checkName(check)} check has no verdict (${check.detail})`);
     return `${canary} is holding at ${step} because ${causes.join(" and ")}.`;

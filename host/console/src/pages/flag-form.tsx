@@ -144,7 +144,7 @@ export function SegmentFields(form: Form) {
       label="Rule"
       field="match"
       hint="email ends_with @example.com"
-      note="A unit is in the segment if any rule matches."
+      note="A user is in the segment if any rule matches."
     >
       <RuleHelp conditionsOnly />
     </List>
@@ -178,7 +178,7 @@ export function FlagFields(form: Form) {
       </List>
       <Card title="If no rule matches">
         <div class="body fields">
-          <Text {...form} label="Percentage of units" field="percent" hint="0%" />
+          <Text {...form} label="Percentage of users" field="percent" hint="0%" />
           <Text
             {...form}
             label={routing ? "Variant for that percentage" : "Value for that percentage"}

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { HostStatus, ServiceSummary } from "../api.gen";
 import { Icon } from "../components/icon";
 import { Search } from "../components/inputs";
-import { Badge, Card, Empty, Facts, Loaded, Page, Stat } from "../components/layout";
+import { Ago, Badge, Card, Empty, Facts, Loaded, Page, Stat } from "../components/layout";
 import { explanation, liveCanary, RolloutBadge, schedule, transition } from "../components/rollout-state";
 import { Split } from "../components/split";
 import { Pager, pageSize, Table } from "../components/table";
@@ -24,6 +24,23 @@ function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary:
       {weights && <Split weights={weights} canary={rollout.canary_variant} />}
       <span class={rollout.alarm ? "bad" : "note"}>{rollout.alarm ?? explanation(rollout)}</span>
     </a>
+  );
+}
+
+function Quarantines({ summary: { service, recent_quarantines: recent = [] } }: { summary: ServiceSummary }) {
+  return (
+    <ul>
+      {recent.map((q) => (
+        <li key={q.variant}>
+          <a href={q.rollout_id ? rolloutLink(service, q.rollout_id) : serviceLink(service)} title={q.reason}>
+            <Badge tone="bad">{q.variant}</Badge>
+          </a>{" "}
+          <span class="note">
+            rolled back <Ago ms={q.since_unix_ms} />
+          </span>
+        </li>
+      ))}
+    </ul>
   );
 }
 
@@ -82,6 +99,7 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
               </a>
             ),
         ],
+        ["Quarantined", (s) => s.recent_quarantines && <Quarantines summary={s} />],
       ]}
     />
   );
@@ -220,7 +238,7 @@ export function Overview() {
       </div>
       <Card
         title="Services"
-        note="Rates cover the last minute."
+        note="Rates cover the last minute, and errors are failures such as 5xx. Quarantines are listed for 24 hours."
         actions={<Search name="Filter services" value={query} onChange={setQuery} />}
       >
         <Loaded query={services}>{(data) => <Services rows={data.services} filtered={query !== ""} />}</Loaded>

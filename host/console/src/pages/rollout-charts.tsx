@@ -22,22 +22,27 @@ export function RolloutCharts({ detail }: { detail: RolloutDetail }) {
   const gated = spec.latency_percentile ?? 95;
   const plotted = gated === 50 || gated === 99 ? gated : 95;
   const maxErrors = num(spec.max_error_percent) + num(spec.max_error_fraction) / 100;
+  const failures = [...(spec.failure_statuses ?? []), "5xx"].join(", ");
+  const excepted = spec.success_statuses ? `, except ${spec.success_statuses.join(", ")}` : "";
   return (
     <div class="charts">
       <Chart
         title="Requests per second"
+        note="All requests that callers reported"
         format={decimal}
         average
         {...series((s) => (s.window_seconds ? num(s.requests) / s.window_seconds : null))}
       />
       <Chart
         title="Error rate"
+        note={`Failures only, such as ${failures} and timeouts${excepted}`}
         format={percent}
         limit={maxErrors < 100 ? maxErrors : undefined}
         {...series((s) => (s.requests ? (100 * num(s.errors)) / num(s.requests) : null))}
       />
       <Chart
         title={`Latency p${plotted}`}
+        note="As measured by callers"
         format={millis}
         limit={plotted === gated ? spec.max_latency_ms : undefined}
         {...series((s) => num(s[`p${plotted}_us`]) / 1000 || null)}

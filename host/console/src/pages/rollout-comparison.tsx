@@ -1,45 +1,86 @@
-import type { Cohort, ComparedTraffic, Comparison, RolloutStatus } from "../api.gen";
+import type { Cohort, ComparedTraffic, Comparison, RolloutStatus, SymptomCount } from "../api.gen";
 import { Badge, Card, Empty } from "../components/layout";
+import { isLive } from "../components/rollout-state";
 import { Table } from "../components/table";
-import { count, errorRate, latency, num, plural } from "../format";
+import { count, errorRate, latency, type Numeric, num, plural } from "../format";
 
-type Row = ComparedTraffic & { name?: string };
+type Row = ComparedTraffic & { name?: string; wholeService?: boolean };
+type Side = { row: Row; cohort?: Cohort };
 
-function Observed({ cohort = {}, isWorse }: { cohort?: Cohort; isWorse?: (symptom?: string) => boolean }) {
-  const { requests, clients, sticky_clients: sticky, p50_us: p50, p90_us: p90, symptoms = [] } = cohort;
+const rateOf = (cohort: Cohort | undefined, symptom?: string) =>
+  num(cohort?.symptoms?.find((s) => s.symptom === symptom)?.requests) / (num(cohort?.requests) || 1);
+
+/** Counts people as the host's reasons do. Without exact counts, only the whole service has an estimate. */
+function visitors({ row, cohort }: Side): { total: Numeric; having: (s: SymptomCount) => Numeric } | undefined {
+  if (row.canary?.visitors || row.stable?.visitors) return { total: cohort?.visitors, having: (s) => s.visitors };
+  if (row.wholeService && cohort?.sticky_clients) return { total: cohort.clients, having: (s) => s.clients?.[0] };
+}
+
+function Observed({ row, cohort = {}, isCause }: Side & { isCause?: (symptom?: string) => boolean }) {
+  const { requests, p50_us: p50, p90_us: p90, symptoms = [] } = cohort;
+  const people = visitors({ row, cohort });
   return (
     <div>
       {plural(requests, "request")}{" "}
       <span class="note">
-        {sticky && ` · ${plural(clients, "visitor")}`}
+        {people && ` · ${plural(people.total, "visitor")}`}
         {p50 && ` · p50 ${latency(p50)} · p90 ${latency(p90)}`}
       </span>
       {symptoms.map((s) => (
         <div key={s.symptom}>
-          <Badge tone={isWorse?.(s.symptom) ? "bad" : "neutral"}>{s.symptom ?? ""}</Badge> {count(s.requests)} (
-          {errorRate(s.requests, requests)}){sticky && <span class="note"> · {plural(s.clients?.[0], "visitor")}</span>}
+          <Badge tone={isCause?.(s.symptom) ? "bad" : "neutral"}>{s.symptom ?? ""}</Badge>
+          {` ${count(s.requests)} of ${plural(requests, "request")} (${errorRate(s.requests, requests)})`}
+          {people && ` · ${count(people.having(s))} of ${plural(people.total, "visitor")}`}
         </div>
       ))}
     </div>
   );
 }
 
+/** A visitor's first request after an assignment, if some lost their session on leaving the canary. */
+function lostSessions({ after_stable, after_canary }: Comparison): Row[] {
+  const lost = after_canary?.stable?.symptoms?.some((s) => s.symptom === "redirect" || s.symptom === "denied");
+  if (!lost) return [];
+  return [
+    { ...after_stable, name: "First request after stable" },
+    { ...after_canary, name: "First request after canary" },
+  ];
+}
+
 /** What callers saw of stable and of the canary, in all and on the busiest routes. */
 export function RolloutComparison({ comparison, status }: { comparison: Comparison; status: RolloutStatus }) {
-  const { all, unidentified, routes = [], accepted } = comparison;
-  const rows: Row[] = [{ ...all, name: "All routes" }, { ...unidentified, name: "xDS and older callers" }, ...routes];
-  const isWorse = (row: Row) => (symptom?: string) =>
-    status.difference === (row.route ? `${symptom}:${row.route}` : symptom);
+  const { all, unidentified, routes = [], rejected_routes: rejected = [], accepted } = comparison;
+  const [, named, route] = /^([^:]+)(?::(.*))?$/s.exec(status.difference ?? "") ?? [];
+  const breached = status.analysis?.some((c) => c.name === "built-in comparison" && c.verdict === "VERDICT_BREACH");
+  const isNamed = (row: Row) => route !== undefined && row.route === route;
+  const isCause = (row: Row, symptom?: string) => {
+    const worse = rateOf(row.canary, symptom) > rateOf(row.stable, symptom);
+    // The record of a past rollout may not name its difference.
+    return named ? symptom === named && (worse || isNamed(row)) : Boolean(breached) && worse;
+  };
+  const rank = (row: Row) => Number(isNamed(row)) + Number(isCause(row, named));
+  const rows: Row[] = [
+    { ...all, name: "All routes", wholeService: true },
+    { ...unidentified, name: "xDS and older callers" },
+    ...lostSessions(comparison),
+    ...[...routes, ...rejected].toSorted((a, b) => rank(b) - rank(a)),
+  ];
+  const scope = isLive(status)
+    ? "Sampled requests of all steps so far."
+    : "Sampled requests of all steps, including those that were reported after the verdict.";
   return (
-    <Card title="Comparison">
+    <Card title="Comparison" note={scope}>
       <Table
         rows={rows.filter((row) => num(row.stable?.requests) + num(row.canary?.requests) > 0)}
         id={(row) => row.name ?? row.route}
         empty={<Empty title="Nothing to compare">No caller has reported a request during this rollout.</Empty>}
         columns={[
           ["Traffic", (row) => (row.name ? <strong>{row.name}</strong> : <code>{row.route}</code>)],
-          [`${status.stable_variant} (stable)`, (row) => <Observed cohort={row.stable} />],
-          [`${status.canary_variant} (canary)`, (row) => <Observed cohort={row.canary} isWorse={isWorse(row)} />],
+          [`${status.stable_variant} (stable)`, (row) => <Observed row={row} cohort={row.stable} />],
+          [
+            `${status.canary_variant} (canary)`,
+            (row) => <Observed row={row} cohort={row.canary} isCause={(symptom) => isCause(row, symptom)} />,
+          ],
         ]}
       />
       {accepted && <p class="body note">Not compared: {accepted.join(", ")}</p>}

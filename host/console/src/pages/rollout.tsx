@@ -18,6 +18,7 @@ import { usePagedQuery, useQuery } from "../query";
 import { rolloutLink, serviceLink } from "../router";
 import { usePermissions } from "../session";
 import { RolloutActions } from "./rollout-actions";
+import { RolloutCause } from "./rollout-cause";
 import { RolloutCharts } from "./rollout-charts";
 import { RolloutComparison } from "./rollout-comparison";
 
@@ -81,11 +82,16 @@ function Verdict({ check: { verdict, advisory } }: { check: AnalysisResult }) {
   return <Badge tone="warn">Missing</Badge>;
 }
 
-function Checks({ checks }: { checks?: AnalysisResult[] }) {
+const decides = (check: AnalysisResult) => Number(check.verdict === "VERDICT_BREACH" && !check.advisory);
+
+function Checks({ checks = [] }: { checks?: AnalysisResult[] }) {
   return (
-    <Card title="Checks">
+    <Card
+      title="Checks"
+      note="The last result of each check. The error rate covers one step, and counts only failures."
+    >
       <Table
-        rows={checks}
+        rows={checks.toSorted((a, b) => decides(b) - decides(a))}
         id={(c) => c.name}
         empty={<Empty title="No check results">Checks run while the canary receives traffic.</Empty>}
         columns={[
@@ -116,10 +122,19 @@ function Explanation({ status, latest }: { status: RolloutStatus; latest?: Audit
   );
   return (
     <>
-      <Notice tone={stateTone(status)} action={evidence}>
-        {explanation(status)}
-      </Notice>
+      {status.state === "STATE_ROLLED_BACK" ? (
+        <RolloutCause status={status} action={evidence} />
+      ) : (
+        <Notice tone={stateTone(status)} action={evidence}>
+          {explanation(status)}
+        </Notice>
+      )}
       {status.alarm && <Notice tone="bad">{status.alarm}</Notice>}
+      {status.warnings?.map((warning) => (
+        <Notice key={warning} tone="warn">
+          {capitalize(warning)}
+        </Notice>
+      ))}
       {status.canary_flags && (
         <Notice tone="warn">
           These flags still route to {status.canary_variant}: {status.canary_flags.join(", ")}. Roll back to end all

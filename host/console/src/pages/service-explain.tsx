@@ -76,7 +76,7 @@ export function Explain({ service }: { service: string }) {
       <form class="body stack" onSubmit={submit}>
         <div class="row">
           <label class="grow">
-            Unit (targeting key)
+            User ID (targeting key)
             <input name="unit" placeholder="user-42" />
           </label>
           <label class="grow">
