@@ -154,6 +154,7 @@ type Broker struct {
 	metrics *metrics
 	streaks streaks
 	windows vendorWindows
+	queues  vendorQueues
 
 	syncMu  sync.Mutex // serializes sync and guards the next two fields
 	synced  map[group]syncState

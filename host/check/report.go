@@ -162,7 +162,8 @@ func (b *Broker) report(tx store.Tx, batch *reportBatch, checker string, r Repor
 	if err != nil {
 		return nil, "", err
 	}
-	if repeatLimit > 0 {
+	queued := b.queued(t, r, now)
+	if repeatLimit > 0 || queued {
 		o.Result = inconclusive
 	}
 	moved = []group{g}
@@ -202,10 +203,14 @@ func (b *Broker) report(tx store.Tx, batch *reportBatch, checker string, r Repor
 	}
 	t.Token, t.Holder, t.LeaseMs, t.Windowed, t.Capped, t.Cap = "", "", 0, false, false, ""
 	t.InFlight, t.RepeatLimit = 0, repeatLimit
-	if repeatLimit > 0 {
+	switch {
+	case repeatLimit > 0:
 		t.Repeats++
 		t.DueMs = repeatDue(b.o.Rules, now, t.Repeats)
-	} else {
+	case queued:
+		t.Repeats = 0
+		t.DueMs = repeatDue(b.o.Rules, now, 0)
+	default:
 		t.Repeats = 0
 		t.DueMs = now + milliseconds(b.drawn(next))
 	}

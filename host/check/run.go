@@ -56,6 +56,7 @@ func (b *Broker) Look(ctx context.Context, all bool) error {
 // forget removes the checkers that have not been there for a long time.
 func (b *Broker) forget(ctx context.Context) error {
 	return b.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
+		b.queues.prune(tx.Now().UnixMilli())
 		past := tx.Now().Add(-10 * b.o.Rules.presence()).UnixMilli()
 		gone, err := tx.Scan(checkerIndex, 0, uint64(max(past, 0)), 0)
 		if err != nil {

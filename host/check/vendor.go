@@ -93,7 +93,10 @@ func (c *claiming) vendorAllows(o *offer, t *statev1.Check) bool {
 	if load.draining {
 		return false
 	}
-	return !o.Adaptive || load.byAddress[shortHash(t.Address)] < c.windows.limit(key)
+	if load.byAddress[shortHash(t.Address)] < c.windows.limit(key) {
+		return true
+	}
+	return !o.Adaptive && c.queues.exceed(key, c.now)
 }
 
 // repeatLimit returns the limit of a task's next attempt. It is 0 if the vendor has accepted
