@@ -17,7 +17,8 @@ export PATH := $(PATH):/usr/sbin:$(USER_CACHE)/tools/bin:$(USER_CACHE)/debian/bi
 
 # golangci-lint caches absolute paths. A cache shared with another checkout makes
 # it read that checkout's nolint comments, or miss them if it was deleted.
-export GOLANGCI_LINT_CACHE := $(CURDIR)/$(CACHE)/golangci-lint
+# .ci/run sets LINT_CACHE when it has mounted the checkout at its fixed path.
+export GOLANGCI_LINT_CACHE := $(or $(LINT_CACHE),$(CURDIR)/$(CACHE)/golangci-lint)
 
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics

@@ -77,6 +77,7 @@ func suiteNames(t *testing.T) (names []string) {
 type checkout struct {
 	*testing.T
 	dir, cache string
+	mountPoint string // empty = the script runs in dir
 }
 
 func newCheckout(t *testing.T) *checkout {
@@ -84,7 +85,7 @@ func newCheckout(t *testing.T) *checkout {
 		t.Skip("long test")
 	}
 	t.Parallel()
-	c := &checkout{t, t.TempDir(), t.TempDir()}
+	c := &checkout{T: t, dir: t.TempDir(), cache: t.TempDir()}
 	for _, s := range table(t) {
 		for _, path := range s.paths {
 			if isDir(t, path) {
@@ -146,7 +147,7 @@ func (c *checkout) run(code int, args ...string) result {
 	must(c.T, os.WriteFile(calls, nil, 0o644))
 	cmd := exec.Command("bash", append([]string{".ci/run"}, args...)...)
 	cmd.Dir = c.dir
-	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "XDG_CACHE_HOME="+c.cache, "CALLS="+calls)
+	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "XDG_CACHE_HOME="+c.cache, "CALLS="+calls, "CI_PATH="+c.mountPoint)
 	out, err := cmd.CombinedOutput()
 	if exit := new(exec.ExitError); !errors.As(err, &exit) {
 		must(c.T, err)
