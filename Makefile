@@ -177,10 +177,11 @@ test-setup: dist-quick ## follow docs/guides/website.md with the deb, systemd an
 	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-sites
-test-sites: ## test the proxy with Socket.IO clients and a certificate renewal, in real time
+test-sites: ## test the proxy with Socket.IO clients, a certificate renewal and Verdaccio, in real time
 	@.ci/install node npm pebble
 	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/server/proxy/testdata/socketio
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/server/proxy -run 'TestSocketIO|TestCertificateRenewal'
+	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 30m ./cmd/internal/systest/verdict -run TestRegistry
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
