@@ -37,7 +37,8 @@ func (f finding) locate(c *donav1.Comparison) *donav1.ComparedTraffic {
 	if located.GetRoute() == "" && excess(route, s) > 0.7*max(excess(all, s), excess(located, s), 1) {
 		located = route
 	}
-	if own := located.GetCanary(); located.GetRoute() != "" {
+	if located.GetRoute() != "" {
+		own := located.GetCanary()
 		others := float64(all.GetCanary().GetRequests()) - float64(own.GetRequests())
 		if float64(find(all.GetCanary(), s).GetRequests())-float64(find(own, s).GetRequests()) > nearlyAll*others {
 			return all
