@@ -42,7 +42,8 @@ func differenceOf(r *statev1.Rollout) string {
 	if !breached && !phaseOf(r.GetState()).Live() {
 		return ""
 	}
-	return comparison.ParseAssessment(r.GetAnalysisState()[i]).Difference
+	// Hosts up to 0.4.0 recorded it only in the plugin's state.
+	return cmp.Or(r.GetDifference(), comparison.ParseAssessment(r.GetAnalysisState()[i]).Difference)
 }
 
 // accept records deliberate differences of a variant, before, during or after its rollout.

@@ -104,6 +104,7 @@ type Result struct {
 	final    bool                 // the step may be waiting for it; not stored
 	overtime bool                 // the step's time was up; not stored
 	values   *pluginv1.ValueRange // of all measurements in the step
+	summary  []byte               // of the compare gate's evidence: a verdict.Summary as JSON
 
 	// A later run of a check that runs once, if one is in flight.
 	runningSince time.Time // wall clock

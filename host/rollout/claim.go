@@ -56,6 +56,7 @@ func resultOf(run *statev1.QueryRun, now time.Time) (r Result) {
 	if m := run.Result; m != nil {
 		r = Result{
 			Rollout: run.RolloutId, Step: int(m.StepIndex), Began: units.FromMS(m.BeganMs), Wall: units.FromMS(m.BeganUnixMs), host: m.HostId, values: m.Values,
+			summary: m.Assessment,
 			Took: Measurement{
 				Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
 				State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
@@ -82,7 +83,7 @@ func (r Result) stored(last *statev1.QueryResult) *statev1.QueryResult {
 	return &statev1.QueryResult{
 		HostId: r.host, StepIndex: uint32(r.Step), BeganMs: units.ToMS(r.Began), BeganUnixMs: units.ToMS(r.Wall),
 		Verdict: donav1.Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: text.Line(m.Detail), Evidence: m.Evidence,
-		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest, Values: r.extendRange(last),
+		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest, Values: r.extendRange(last), Assessment: r.summary,
 	}
 }
 

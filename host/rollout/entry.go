@@ -23,8 +23,8 @@ func transitionEntry(s *scene, d Decision, next *statev1.Rollout, actor string) 
 	detail := map[string]string{
 		"id":           d.Next.ID,
 		"step":         strconv.Itoa(d.Next.Step),
-		"percent":      units.Percent(d.Next.share()),
-		"from_percent": units.Percent(s.state.share()),
+		"percent":      units.Percent(d.Next.trafficShare()),
+		"from_percent": units.Percent(s.state.trafficShare()),
 		"requests":     fmt.Sprint(s.evidence.counts().Requests),
 		"errors":       fmt.Sprint(s.evidence.counts().Errors),
 		"cause":        d.Cause,

@@ -126,6 +126,9 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	if err != nil {
 		result.Took = Measurement{Verdict: Missing, Detail: why(err), State: req.GetState(), privateState: e.private, failed: true}
 	}
+	if comparison.IsGate(req.GetQuery()) && !result.Took.failed {
+		result.summarize(q, req)
+	}
 	e.state, e.private = result.Took.State, result.Took.privateState
 	if wait, err = c.publish(ctx, key, q, result); err != nil {
 		c.failed(ctx, "save query result", key.service, err)

@@ -1,12 +1,14 @@
 package rollout
 
 import (
+	"encoding/json"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/comparison"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -63,6 +65,7 @@ func (s State) input(e Evidence, now time.Time) *verdict.Input {
 			InStep: s.inStep(), Step: s.Step, Share: s.share(),
 			StepStarted: s.StepStarted, LastTick: s.LastTick, Dwell: s.Dwell,
 			ControlSplit: s.controlSplit, FullShareFailures: s.fullShareFailures, Interrupted: s.interrupted, Draw: s.draw,
+			Pause: s.pause, Usual: s.usual,
 			Crashes: s.crashes, GoneSince: s.GoneSince, Gone: s.Gone,
 		},
 	}
@@ -73,13 +76,29 @@ func (s State) input(e Evidence, now time.Time) *verdict.Input {
 		in.FirstStepStarted = units.FromMS(s.stepsStarted[0])
 	}
 	if i := in.Plan.ComparisonQuery(); i >= 0 && i < len(e.Results) {
-		r := e.Results[i]
-		in.Comparison = verdict.Comparison{
-			Assessment: comparison.ParseAssessment(r.Took.State), Detail: r.Took.Detail, Began: r.Began,
-			Usable: len(r.Took.Evidence) > 0 && !s.Plan.Queries[i].stale(r, now),
-		}
+		in.Comparison = e.Results[i].comparison(s.Plan.Queries[i], now)
 	}
 	return in
+}
+
+// summarize adds the host's summary of the request to a result of the compare gate's plugin.
+func (r *Result) summarize(q Query, req *pluginv1.EvaluateRequest) {
+	result, _ := q.compare(r.Took)
+	r.summary, _ = json.Marshal(verdict.Summarize(req, result == Pass)) // it has only strings and integers
+}
+
+// comparison interprets a result of the compare gate's plugin.
+func (r Result) comparison(q Query, now time.Time) verdict.Comparison {
+	c := verdict.Comparison{Detail: r.Took.Detail, Began: r.Began}
+	if json.Unmarshal(r.summary, &c.Summary) == nil {
+		result, _ := q.compare(r.Took)
+		c.Usable = result != Missing || c.Explains()
+	} else { // the plugin failed, or a host up to 0.4.0 called it and left the summary to the plugin
+		c.Assessment = comparison.ParseAssessment(r.Took.State)
+		c.Usable = len(r.Took.Evidence) > 0 && c.Coverage != ""
+	}
+	c.Usable = c.Usable && !q.stale(r, now)
+	return c
 }
 
 // trafficChecks are the built-in checks of the callers' reports.

@@ -48,6 +48,7 @@ func (c *Controller) archive(tx store.Tx, service string) error {
 		return err
 	}
 	series.Complete = true // later traffic belongs to the next rollout
+	r.Usual = nil
 	r.Spec, r.Previous, r.AnalysisState, r.VerifyAfterUnix = publicSpec(r.Spec), nil, nil, 0
 	if err := store.Save(tx, rollouts.HistoryKey(service, r.Id), &r); err != nil {
 		return err
@@ -176,7 +177,7 @@ func (c *Controller) detail(tx store.ReadTx, service string, r *statev1.Rollout,
 	}
 	status, err := c.statusOf(tx, service, r)
 	return &donav1.RolloutDetail{
-		Status: status, Spec: publicSpec(r.Spec), Current: current, CanaryBasisPoints: s.share(),
+		Status: status, Spec: publicSpec(r.Spec), Current: current, CanaryBasisPoints: s.trafficShare(),
 		StartedUnixMs: r.CreatedMs, EndedUnixMs: r.EndedMs, StepsStartedUnixMs: r.StepsStartedMs,
 	}, err
 }

@@ -76,7 +76,8 @@ func (c *Controller) Unattended(service string) bool {
 func (c *Controller) noteAttended(service string, r *statev1.Rollout, err error) {
 	plugins, known := c.o.Analyzer.(availability)
 	for _, q := range r.GetSpec().GetAnalysis() {
-		if known && (q.Provider == comparison.Provider || q.Provider == verdict.SequentialProvider) {
+		isGate := q.Provider == comparison.Provider || q.Provider == verdict.SequentialProvider
+		if known && isGate && !q.Advisory {
 			err = cmp.Or(err, plugins.Available(q.Provider))
 		}
 	}

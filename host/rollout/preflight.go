@@ -87,6 +87,11 @@ func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []
 			warnings = append(warnings, warning)
 		}
 	}
+	if running(&r) {
+		status, statusErr := c.statusOf(tx, service, &r)
+		warnings = append(warnings, status.GetWarnings()...)
+		err = cmp.Or(err, statusErr)
+	}
 	slices.Sort(warnings)
 	return withoutEmpty(slices.Compact(warnings)), err
 }

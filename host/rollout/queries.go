@@ -98,6 +98,7 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 		}
 		c := q.judge(r, s.ID, s.Step, now)
 		gate, isGate := in.GateCheck(i, c.rule())
+		c.effects.Difference = gate.Difference
 		switch left := s.delayLeft(q, now); {
 		case q.gatesTraffic() && s.inStep() && c.Verdict != Pass:
 			c = c.with(Pass, "skipped by an operator")

@@ -86,6 +86,7 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(), readyForTests: r.GetReadyForTests(),
 		crashesSince: units.FromMS(r.GetCrashesSinceMs()), draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),
+		pause: r.GetPause(), usual: r.GetUsual(),
 		capacity: capacityWait{elapsed: units.Millis(r.GetCapacityWaitMs()), seen: int(r.GetCapacitySeen()), expired: r.GetCapacityWaived()},
 	}
 	switch {
@@ -117,6 +118,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.CapacityWaitMs, r.CapacitySeen = uint64(n.capacity.elapsed.Milliseconds()), uint32(n.capacity.seen)
 	r.CapacityWaived, r.ReadyForTests = n.capacity.expired, n.readyForTests
 	r.Draw, r.FullShareFailures, r.CrashesSinceMs = n.draw, n.fullShareFailures, units.ToMS(n.crashesSince)
+	r.Pause = n.pause
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
 		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
@@ -140,6 +142,9 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 				state = nil
 			}
 			r.AnalysisState[i] = state
+			if i == n.Plan.resolved.ComparisonQuery() {
+				r.Difference = c.effects.Difference
+			}
 		}
 	}
 	if d.Event != None {

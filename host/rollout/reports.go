@@ -37,7 +37,7 @@ func report(tx store.Tx, batch calls.Batch) error {
 	}
 	if version != 0 {
 		if s, err := stateOf(r.Record); err == nil && s.inStep() {
-			r.Running, r.Share = true, s.share()
+			r.Running, r.Share = true, s.trafficShare()
 		}
 	}
 	return calls.Add(tx, r, batch)

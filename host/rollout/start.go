@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/variants"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
@@ -24,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -351,6 +353,10 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	if err != nil {
 		return nil, err
 	}
+	r.Usual, err = usualBefore(tx, spec, before)
+	if err != nil {
+		return nil, err
+	}
 	if c.variants.Fleet != nil {
 		if r.StableRegions, err = c.variants.Fleet.EligibleRegions(tx, service, s.Plan.Stable); err != nil {
 			return nil, err
@@ -372,6 +378,24 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 		return nil, err
 	}
 	return r, c.o.Audit.Append(tx, service, startEntry(id, req, actor))
+}
+
+// usualLifetime is how long after a failed rollout its calls may still dominate stable's window.
+const usualLifetime = 30 * time.Minute
+
+// usualBefore returns stable's calls before a rollout with the compare gate. The preceding rollout
+// may have harmed stable, so soon after one, its own record is used.
+func usualBefore(tx store.ReadTx, spec *donav1.StartRolloutRequest, before *scene) (*statev1.Histogram, error) {
+	if !comparison.Selected(spec) {
+		return nil, nil
+	}
+	if before != nil && before.state.Plan.Stable == spec.GetStableVariant() {
+		recent := tx.Now().Sub(before.state.LastTick) < usualLifetime
+		if recent && before.state.pause.GetCount() > 0 {
+			return before.state.usual, nil
+		}
+	}
+	return calls.Usual(tx, spec.GetService(), spec.GetStableVariant())
 }
 
 // lift lifts a quarantine and says so in the chain.

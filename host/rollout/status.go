@@ -57,7 +57,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(), Automatic: r.GetSpec().GetAuto(),
 	}
 	if update := e.fleet.Update; update != nil {
-		st.TrafficBasisPoints = rolling.Pods{Canary: e.Endpoints, Stable: e.fleet.StableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.share())
+		st.TrafficBasisPoints = rolling.Pods{Canary: e.Endpoints, Stable: e.fleet.StableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.trafficShare())
 	}
 	for i := range min(len(r.GetSpec().GetSchedule()), len(s.Plan.Steps)) {
 		step := s.Plan.step(i)
@@ -73,6 +73,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	}
 	if s.Phase.Live() {
 		st.RequestsNeeded = in.RequestsNeeded()
+		st.Warnings = in.Warnings()
 	}
 	if s.Phase == Progressing {
 		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
@@ -160,7 +161,7 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 		fmt.Fprintf(&b, "%s; ", s.Reason)
 	}
 	left := s.timeLeft()
-	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), units.Percent(s.share()),
+	fmt.Fprintf(&b, "step %d of %d at %s %%: observed for %s of %s, %s left", s.Step+1, len(s.Plan.Steps), units.Percent(s.trafficShare()),
 		(s.Dwell - s.unmeasured).Round(100*time.Millisecond), s.Plan.durationWithDelay(s.Step), left.Round(100*time.Millisecond))
 	if s.Phase == Paused {
 		b.WriteString(" (timer stopped)")

@@ -45,6 +45,8 @@ type State struct {
 	readyForTests              bool
 	draw                       *statev1.CohortDraw
 	fullShareFailures          uint32
+	pause                      *statev1.CanaryPause
+	usual                      *statev1.Histogram
 }
 
 // inStep reports whether a step has begun and is being judged.
@@ -53,7 +55,7 @@ func (s State) inStep() bool {
 }
 
 // Percent is the canary's share of the traffic in this state, rounded down.
-func (s State) Percent() uint32 { return s.share() / units.PerPercent }
+func (s State) Percent() uint32 { return s.trafficShare() / units.PerPercent }
 
 // share is the canary's share of the traffic in basis points.
 func (s State) share() uint32 {
@@ -69,6 +71,14 @@ func (s State) share() uint32 {
 	default:
 		return s.Plan.step(s.Step).GetBasisPoints()
 	}
+}
+
+// trafficShare is share, unless the canary is paused.
+func (s State) trafficShare() uint32 {
+	if s.pause.GetActive() {
+		return 0
+	}
+	return s.share()
 }
 
 // timeLeft is how much longer the step must be observed.
@@ -151,6 +161,9 @@ func Step(s State, e Evidence, now time.Time) Decision {
 		}
 		n.noteCrashes(e.fleet.Crashes, in.SharesCrashes(), now)
 		if d.breached(e, now) || d.obtainBaseline(in) || s.Phase == Paused {
+			break
+		}
+		if d.togglePause(in) {
 			break
 		}
 		d.progress(s, e, served, now)
@@ -282,6 +295,27 @@ func (d *Decision) breached(e Evidence, now time.Time) bool {
 	return cause != ""
 }
 
+// togglePause pauses the canary or gives it its share again, and reports whether it did either.
+func (d *Decision) togglePause(in *verdict.Input) bool {
+	pause, reason := in.NextPause()
+	switch {
+	case reason == "":
+	case pause.GetActive():
+		d.move(Held, Holding, "evidence", reason)
+	default:
+		d.move(Resumed, Progressing, "evidence", reason)
+	}
+	d.Next.pause = pause
+	return reason != ""
+}
+
+// endPause ends a pause without a result, because another transition has changed the traffic.
+func (s *State) endPause() {
+	if p := s.pause; p.GetActive() {
+		s.pause = &statev1.CanaryPause{ChangedUnix: p.ChangedUnix, Count: p.Count, Unrelated: p.Unrelated}
+	}
+}
+
 // redraw draws new cohorts if the rules call for that.
 func (d *Decision) redraw(e Evidence, now time.Time) {
 	n := &d.Next
@@ -339,6 +373,7 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 
 func (d *Decision) move(event Event, to Phase, cause, reason string) {
 	d.Event, d.Cause = event, cause
+	d.Next.endPause()
 	d.Next.Phase, d.Next.Reason, d.Next.reinstated = to, reason, false
 	if to != Paused {
 		d.Next.PausedFrom, d.Next.awaitingApproval = 0, false
@@ -358,6 +393,7 @@ func (d *Decision) newStep(step int, now time.Time) {
 	n.unmeasured, n.stalled, n.queryFailures, n.timeUp = 0, 0, nil, time.Time{}
 	n.awaitingApproval, n.approved, n.controlSplit = false, false, false
 	n.readyForTests = false
+	n.endPause()
 	if len(n.stepsStarted) == step {
 		n.stepsStarted = append(slices.Clip(n.stepsStarted), units.ToMS(now))
 	}

@@ -23,8 +23,8 @@ func (c *Controller) announce(tx store.Tx, service string, s *scene, d Decision,
 	if err := tx.IndexPut(recentIndex, service, uint64(units.ToMS(s.now))); err != nil || c.o.Changed == nil {
 		return err
 	}
-	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.share()) / units.PerPercent}
-	t.NextPercent = float64(d.Next.share()) / units.PerPercent
+	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.trafficShare()) / units.PerPercent}
+	t.NextPercent = float64(d.Next.trafficShare()) / units.PerPercent
 	if d.Next.deferred != 0 {
 		t.Alarm = d.Next.alarm()
 	}

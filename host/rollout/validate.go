@@ -77,6 +77,9 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		}
 		names[q.GetName()] = i
 	}
+	if plan := verdict.PlanOf(req); !plan.HasDecidingCheck() {
+		return refusal.Field(fmt.Sprintf("analysis[%d]", plan.ComparisonQuery()), "is an advisory comparison, so nothing would decide: add a check that is not advisory, an approval or max_error")
+	}
 	return cmp.Or(checkRoutes(req.GetRoutes()), checkNoTraffic(req))
 }
 
@@ -124,8 +127,10 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	if err := refusal.Check(at+".name", limits.Text(q.GetName(), limits.NameLen)); err != nil {
 		return err
 	}
-	if comparison.IsGate(q) && !proto.Equal(q, comparison.Query()) {
-		return refusal.Field(at, "is the compare gate, which accepts only no_max_value and requires it")
+	gate := comparison.Query()
+	gate.Advisory = q.GetAdvisory()
+	if comparison.IsGate(q) && !proto.Equal(q, gate) {
+		return refusal.Field(at, "is the compare gate, which accepts only no_max_value and advisory, and requires the first")
 	}
 	provider := providerOf(q)
 	if err := refusal.Check(at+".provider", limits.Name(provider)); err != nil {

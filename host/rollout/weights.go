@@ -23,7 +23,7 @@ import (
 // split is the weights of a state: the canary first, so that its growing share
 // only adds units.
 func split(s State) []*donav1.VariantWeight {
-	share := s.share()
+	share := s.trafficShare()
 	weights := weightsOf([]*donav1.VariantShare{
 		{Variant: s.Plan.Canary, BasisPoints: share}, {Variant: s.Plan.Stable, BasisPoints: units.FullShare - share},
 	}, 1)
@@ -32,8 +32,13 @@ func split(s State) []*donav1.VariantWeight {
 	if weights[0].UnderAnalysis {
 		weights[0].Routes = s.Plan.spec.GetRoutes()
 	}
-	if weights[0].UnderAnalysis && s.Plan.resolved.Gate == verdict.Compare {
+	compares := s.Plan.resolved.Gate == verdict.Compare
+	if compares && weights[0].UnderAnalysis {
 		weights[0].SampleKey = s.cohortKey()
+	}
+	watched := s.Phase == Promoted && (s.Plan.spec.GetAuto() || s.Plan.spec.GetStandbySeconds() > 0)
+	if compares && (weights[0].UnderAnalysis || watched) {
+		weights[0].VisitorKey = s.ID
 	}
 	weights[1].Standby = share == units.FullShare
 	if s.Plan.spec.GetReshuffle() || s.draw.GetNumber() > 0 {

@@ -3,15 +3,15 @@ package service
 import (
 	"cmp"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/upstreamtimeout"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 func templateKey(service string) string { return "svc/" + service + "/template" }
@@ -71,8 +71,7 @@ func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string) error {
 	if _, err := store.Load(tx, headKey(service), &head); err != nil || head.Configured {
 		return err
 	}
-	const evidenceWaitSeconds = 120 // so that a quiet service's release fits in Helm's default timeout
-	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", evidenceWaitSeconds)
+	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", rolling.DefaultEvidenceWaitSeconds)
 }
 
 func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, evidenceWaitSeconds uint32) error {

@@ -1174,7 +1174,7 @@ type Observation struct {
 	Second        int64                  `protobuf:"varint,1,opt,name=second,proto3" json:"second,omitempty"`   // unix seconds of the host's wall clock
 	Client        uint32                 `protobuf:"fixed32,2,opt,name=client,proto3" json:"client,omitempty"`  // CallSample.source, or else visitor; 0 = unknown
 	Route         uint32                 `protobuf:"fixed32,3,opt,name=route,proto3" json:"route,omitempty"`    // a hash; 0 = unknown
-	Symptom       uint32                 `protobuf:"varint,4,opt,name=symptom,proto3" json:"symptom,omitempty"` // its position in Histogram.symptoms plus 1; 0 = none
+	Symptom       uint32                 `protobuf:"varint,4,opt,name=symptom,proto3" json:"symptom,omitempty"` // its index in Histogram.symptoms
 	LatencyMs     uint32                 `protobuf:"varint,5,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
 	Compared      bool                   `protobuf:"varint,6,opt,name=compared,proto3" json:"compared,omitempty"` // the canary had a share of the traffic
 	unknownFields protoimpl.UnknownFields
@@ -1311,7 +1311,7 @@ type Histogram struct {
 	Errors        uint64                 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"`
 	Counts        []uint64               `protobuf:"varint,3,rep,packed,name=counts,proto3" json:"counts,omitempty"`       // by latency bucket; trailing zeros left out
 	Abandoned     []uint64               `protobuf:"varint,4,rep,packed,name=abandoned,proto3" json:"abandoned,omitempty"` // by time waited, in the same buckets; not included in requests
-	Symptoms      []uint64               `protobuf:"varint,5,rep,packed,name=symptoms,proto3" json:"symptoms,omitempty"`   // windows only: by symptom of the compare gate, in its order, except slow
+	Symptoms      []uint64               `protobuf:"varint,5,rep,packed,name=symptoms,proto3" json:"symptoms,omitempty"`   // windows only: normal responses, then each symptom of the compare gate except slow
 	Sampled       uint64                 `protobuf:"varint,6,opt,name=sampled,proto3" json:"sampled,omitempty"`            // windows only: the calls with a CallSample, without which some symptoms are invisible
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

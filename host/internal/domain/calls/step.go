@@ -43,6 +43,7 @@ func LoadCounts(tx store.ReadTx, service string, r *statev1.Rollout) (*statev1.S
 
 func carryOver(c, earlier *statev1.StepCounts, p verdict.Plan) {
 	c.EarlierStable = tally.Sum(earlier.EarlierStable, earlier.Stable, earlier.LateStable)
+	c.PagesWithoutSticky = earlier.PagesWithoutSticky
 	c.Routes = earlier.Routes
 	for _, r := range c.Routes {
 		r.LogEvidence = verdict.RouteEvidence(r)
@@ -89,6 +90,7 @@ func (b *Batch) addToStep(tx store.Tx, r *statev1.Rollout, counts *statev1.StepC
 		if canary {
 			counts.Callers = addCaller(counts.Callers, b.callerCounts(call))
 		}
+		counts.PagesWithoutSticky = counts.PagesWithoutSticky || call.GetSample().GetPageWithoutSticky()
 		changed = true
 	}
 	if !changed {

@@ -2,6 +2,7 @@ package calls
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,12 +17,13 @@ import (
 func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *statev1.StepCounts, wall time.Time) (verdict.Traffic, error) {
 	sinceWarmup := wall.UnixMilli() - counts.GetWarmupEndUnixMs()
 	t := verdict.Traffic{
-		Step:          verdict.Sample{Canary: counts.GetCanary(), Stable: counts.GetStable()},
-		Late:          verdict.Sample{Canary: counts.GetLateCanary(), Stable: counts.GetLateStable()},
-		EarlierStable: counts.GetEarlierStable(),
-		Callers:       counts.GetCallers(),
-		Routes:        counts.GetRoutes(),
-		WarmupLeft:    units.Millis(uint64(max(0, -sinceWarmup))),
+		Step:               verdict.Sample{Canary: counts.GetCanary(), Stable: counts.GetStable()},
+		Late:               verdict.Sample{Canary: counts.GetLateCanary(), Stable: counts.GetLateStable()},
+		EarlierStable:      counts.GetEarlierStable(),
+		Callers:            counts.GetCallers(),
+		Routes:             counts.GetRoutes(),
+		PagesWithoutSticky: counts.GetPagesWithoutSticky(),
+		WarmupLeft:         units.Millis(uint64(max(0, -sinceWarmup))),
 	}
 	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
 	if _, err := tx.GetMany(WindowKey(service, canary), WindowKey(service, stable), OpenKey(service)); err != nil {
@@ -39,6 +41,9 @@ func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 	t.Last3, t.Last10, t.Last60 = last(3), last(10), last(WindowSeconds)
 	t.CanaryRecent = verdict.OutcomesAfter(canaryWindow, wall.Unix()-WindowSeconds)
 	t.StableRecent = verdict.OutcomesAfter(stableWindow, wall.Unix()-WindowSeconds)
+	t.Second = wall.Unix()
+	t.CanaryCalls, t.StableCalls = canaryWindow.Observations, stableWindow.Observations
+	t.WorkingRoutes = slices.Concat(canaryWindow.WorkingRoutes, stableWindow.WorkingRoutes)
 
 	reports, err := loadOpen(tx, service)
 	// A call from before the rollout may belong to a previous build of the canary.

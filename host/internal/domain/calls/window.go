@@ -81,11 +81,13 @@ func (b *Batch) addToWindows(tx store.Tx) error {
 
 // addToWindow adds at least one call to a variant's window, and saves it.
 func (b *Batch) addToWindow(tx store.Tx, variant string, w *statev1.Window, calls []*donav1.CallOutcome) error {
-	oldest := b.Received.Unix() - WindowSeconds
-	w.Buckets = slices.DeleteFunc(w.Buckets, func(b *statev1.Bucket) bool { return b.GetSecond() <= oldest })
+	expire(w, b.Received.Unix()-WindowSeconds)
 	for _, call := range calls {
-		b.count(bucketAt(w, call.GetUnixMs()/1000), call)
+		bucket := bucketAt(w, call.GetUnixMs()/1000)
+		b.count(bucket, call)
+		b.countSymptom(bucket, call)
 	}
+	b.observe(w, calls)
 	newest := w.Buckets[len(w.Buckets)-1].GetSecond()
 	if err := tx.IndexPut(windowIndex(b.Service), variant, uint64(newest)); err != nil {
 		return err

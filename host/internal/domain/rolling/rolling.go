@@ -27,6 +27,10 @@ func Update(history *statev1.VariantHistory, canary string) *donav1.SyncVariants
 	return nil
 }
 
+// DefaultEvidenceWaitSeconds is the evidence_wait of a service that a controller creates. It lets
+// a quiet service's release fit in Helm's default timeout.
+const DefaultEvidenceWaitSeconds = 120
+
 // Pods counts the eligible endpoints of both variants, and the proxies that have joined the
 // application's load balancer. That balancer spreads requests evenly over Stable and Proxies.
 type Pods struct{ Canary, Stable, Proxies int }

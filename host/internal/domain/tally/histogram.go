@@ -78,6 +78,33 @@ func addTo(sum, h *statev1.Histogram) {
 	sum.Errors += h.GetErrors()
 	sum.Counts = addAll(sum.Counts, h.GetCounts())
 	sum.Abandoned = addAll(sum.Abandoned, h.GetAbandoned())
+	sum.Symptoms = addAll(sum.Symptoms, h.GetSymptoms())
+	sum.Sampled += h.GetSampled()
+}
+
+// Halve divides every count by two.
+func Halve(h *statev1.Histogram) {
+	h.Requests /= 2
+	h.Errors /= 2
+	h.Sampled /= 2
+	for _, counts := range [][]uint64{h.Counts, h.Abandoned, h.Symptoms} {
+		for i := range counts {
+			counts[i] /= 2
+		}
+	}
+}
+
+// AddSymptom counts calls with the symptom at an index.
+func AddSymptom(h *statev1.Histogram, symptom uint32, count uint64) {
+	h.Symptoms = addAt(h.Symptoms, int(symptom), count)
+}
+
+// SymptomCount returns the number of calls with the symptom at an index.
+func SymptomCount(h *statev1.Histogram, symptom uint32) uint64 {
+	if int(symptom) >= len(h.GetSymptoms()) {
+		return 0
+	}
+	return h.Symptoms[symptom]
 }
 
 // Sum returns a new histogram. Nil histograms are empty.

@@ -5,9 +5,12 @@ import (
 	"net"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -55,6 +58,7 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 			return f, err
 		}
 		f.Update = rolling.Update(history, p.Canary)
+		f.InheritedWait = f.Update != nil && m.inheritsWait(r.GetSpec(), f.Update.GetControl().GetSettings())
 	}
 	_, stableInUse, stableErr := m.unlisted(tx, service, p.Stable)
 	_, canaryInUse, err := m.unlisted(tx, service, p.Canary)
@@ -77,4 +81,18 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 	})
 	f.AddCrashes(log, p, r, tx.Now())
 	return f, nil
+}
+
+// inheritsWait reports whether a rolling update's evidence_wait is the default of a controller's
+// service, which the workload's settings have left alone.
+func (m *Manager) inheritsWait(spec *donav1.StartRolloutRequest, settings string) bool {
+	if spec.GetEvidenceWaitSeconds() != rolling.DefaultEvidenceWaitSeconds {
+		return false
+	}
+	without := proto.CloneOf(spec)
+	without.EvidenceWaitSeconds = 0
+	if reader, canRead := m.Service.(settingsReader); canRead && settings != "" {
+		_ = reader.OverrideTemplate(without, settings) // rejected settings set nothing
+	}
+	return without.EvidenceWaitSeconds == 0
 }

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/processes"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -132,6 +134,14 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		}
 		served = processes.Record(instances, tx.Now())
 	}
+	var usual *statev1.Histogram
+	if outcome == promoted && comparison.Selected(spec) {
+		var err error
+		usual, err = calls.Usual(tx, spec.GetService(), spec.GetCanaryVariant())
+		if err != nil {
+			return err
+		}
+	}
 	return m.editVariants(tx, spec.GetService(), func(h history) {
 		stable := h.keep(spec.GetStableVariant())
 		canary := h.choose(spec.GetCanaryVariant())
@@ -152,6 +162,7 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 			stable.Stage, stable.Reason = retiring, "replaced by "+canary.Variant
 			stable.StandbyMs = units.Seconds(*cmp.Or(spec.StandbySeconds, new(uint32(DefaultStandbySeconds)))).Milliseconds()
 			stable.MinCapacityPercent, stable.FailureLimit = minCapacity, end.FailureLimit
+			stable.Usual = usual
 			if outcome == superseded { // the canary has been serving in stable's place
 				canary.StandbyMs, canary.FailureLimit = stable.StandbyMs, stable.FailureLimit
 			}

@@ -68,8 +68,12 @@ func (m *Manager) retireDue(tx store.Tx, l *lineup, durability store.Durability)
 }
 
 func (m *Manager) retire(tx store.Tx, l *lineup, v *statev1.VariantRecord) error {
-	v.Stage, v.StandbyMs, v.RetireMs = retired, 0, 0
+	v.Stage, v.StandbyMs, v.RetireMs, v.Usual = retired, 0, 0, nil
+	endsWatch := l.standbyWeight().GetVariant() == v.Variant
 	for _, w := range l.weights.GetWeights() {
+		if endsWatch {
+			w.VisitorKey = ""
+		}
 		w.Standby = w.Standby && w.Variant != v.Variant
 	}
 	if err := m.Service.PutWeights(tx, l.service, l.weights.GetWeights(), l.weights.GetRolloutId()); err != nil {

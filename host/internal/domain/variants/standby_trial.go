@@ -60,6 +60,8 @@ func (m *Manager) trialObstacle(tx store.ReadTx, l *lineup, accepted []string) (
 	switch {
 	case l.record(standby).GetFailingSuccessor() != successor:
 		return successor + " has recovered", nil
+	case l.record(standby).GetFailingSymptom() != "":
+		return "a trial compares only failures", nil
 	case slices.Contains(accepted, comparison.Migration), slices.Contains(accepted, comparison.Failure.String()):
 		return "an accepted difference turns it off", nil
 	case l.unconfirmed():

@@ -1,10 +1,14 @@
 package variants
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -18,7 +22,7 @@ func (m *Manager) WatchStandbys(tx store.Tx, service string, durability store.Du
 	}
 	for _, v := range l.Variants {
 		if v.Stage == retiring && (v.Outcome == promoted || v.StandbyMs > 0) {
-			v.FailingSuccessor, err = m.failingSuccessor(tx, l, v)
+			err = m.watchSuccessors(tx, l, v)
 		}
 		if err != nil {
 			return "", nil, err
@@ -32,18 +36,42 @@ func (m *Manager) WatchStandbys(tx store.Tx, service string, durability store.Du
 	return alarm, rolledBack, err
 }
 
-// failingSuccessor returns the variant that fails in a standby's place, or "".
-func (m *Manager) failingSuccessor(tx store.ReadTx, l *lineup, standby *statev1.VariantRecord) (string, error) {
+// watchSuccessors records in a standby which variant fails in its place, if any.
+func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.VariantRecord) error {
+	wasFailing, wasSymptom := standby.FailingSuccessor, standby.FailingSymptom
+	standby.FailingSuccessor, standby.FailingSymptom = "", ""
 	for _, name := range l.successors(standby.Variant) {
 		if l.stage(name) != lifecycle.Serving || l.forcedOut(standby.Variant) {
 			continue
 		}
-		latest, err := m.lastCalls(tx, l.service, name)
-		if err != nil || latest.FailsAsSuccessor(standby.FailureLimit, standby.FailingSuccessor == name) {
-			return name, err
+		w, err := calls.LoadWindow(tx, l.service, name)
+		accepted, acceptedErr := l.accepted(tx, name)
+		if err := cmp.Or(err, acceptedErr); err != nil {
+			return err
+		}
+		if m.latestCalls(w).FailsAsSuccessor(standby.FailureLimit, wasFailing == name && wasSymptom == "") {
+			standby.FailingSuccessor = name
+			return nil
+		}
+		var was string
+		if wasFailing == name {
+			was = wasSymptom
+		}
+		if symptom := verdict.NewSymptom(w, standby.Usual, accepted, was); symptom != "" {
+			standby.FailingSuccessor, standby.FailingSymptom = name, symptom
+			return nil
 		}
 	}
-	return "", nil
+	return nil
+}
+
+// accepted lists a variant's differences that were accepted before or since its promotion.
+func (l *lineup) accepted(tx store.ReadTx, variant string) ([]string, error) {
+	accepted, err := rollouts.Accepted(tx, l.service, variant)
+	if l.rollout.GetSpec().GetCanaryVariant() == variant {
+		accepted = slices.Concat(accepted, l.rollout.GetAccepted())
+	}
+	return accepted, err
 }
 
 // alarm describes a failing successor, or a release that waits because of a restore.
@@ -53,12 +81,19 @@ func (l *lineup) alarm() (alarm string) {
 		blockedByRestore := v.Stage == waiting && v.Blocker != "" && v.Blocker == l.restoreBlocker(v)
 		switch {
 		case failing && l.eligible[v.Variant] == 0:
-			alarm = v.FailingSuccessor + " is failing requests, and no standby is running"
+			alarm = describeFailure(v) + ", and no standby is running"
 		case failing:
-			return fmt.Sprintf("%s is failing requests, so %s stays on standby; to return to it, run dona rollout rollback %s --to %[2]s", v.FailingSuccessor, v.Variant, l.service)
+			return fmt.Sprintf("%s, so %s stays on standby; to return to it, run dona rollout rollback %s --to %[2]s", describeFailure(v), v.Variant, l.service)
 		case v.Blocker == lifecycle.AwaitsConfirmation, blockedByRestore:
 			return v.Blocker
 		}
 	}
 	return alarm
+}
+
+func describeFailure(standby *statev1.VariantRecord) string {
+	if standby.FailingSymptom == "" {
+		return standby.FailingSuccessor + " is failing requests"
+	}
+	return fmt.Sprintf("%s is failing requests (%s)", standby.FailingSuccessor, standby.FailingSymptom)
 }

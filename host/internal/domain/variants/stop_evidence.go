@@ -157,7 +157,11 @@ func (l *lineup) forcedOut(variant string) bool {
 // lastCalls returns up to a minute of a variant's latest calls.
 func (m *Manager) lastCalls(tx store.ReadTx, service, variant string) (verdict.Outcomes, error) {
 	w, err := calls.LoadWindow(tx, service, variant)
-	return verdict.OutcomesAfter(w, m.WallClock().Add(-lastCallsValid).Unix()), err
+	return m.latestCalls(w), err
+}
+
+func (m *Manager) latestCalls(w *statev1.Window) verdict.Outcomes {
+	return verdict.OutcomesAfter(w, m.WallClock().Add(-lastCallsValid).Unix())
 }
 
 // unlisted counts a variant's silent endpoints, and the silent or unhealthy ones that callers

@@ -38,10 +38,11 @@ type Check struct {
 
 // Effects tell the state machine how to treat a check that does not pass.
 type Effects struct {
-	NoData        bool // the step's timer stops
-	Pending       bool // it has no result in this step yet
-	Waiting       bool // it is gathering evidence, which does not hold the rollout
-	NeedsBaseline bool // the step must be repeated with traffic on stable
+	NoData        bool   // the step's timer stops
+	Pending       bool   // it has no result in this step yet
+	Waiting       bool   // it is gathering evidence, which does not hold the rollout
+	NeedsBaseline bool   // the step must be repeated with traffic on stable
+	Difference    string // what looks worse, as dona rollout accept spells it
 }
 
 // with returns the check with another verdict.

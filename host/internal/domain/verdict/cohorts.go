@@ -31,6 +31,9 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 		last = &statev1.CohortDraw{Number: last.GetNumber()}
 	}
 	requests := a.Requests - last.GetRequests()
+	if !in.Plan.comparisonDecides() {
+		return in.Draw, ""
+	}
 	if !a.Sticky || requests < drawRequests || in.Now.Sub(units.FromMS(last.GetCheckedMs())).Abs() < drawTime {
 		return in.Draw, ""
 	}
@@ -40,7 +43,7 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 		Requests: a.Requests, Clients: a.Clients, Compared: in.Plan.Limit.minimum() - lacking,
 	}
 	bothServe := !in.starvesStable() && !in.Fleet.StableDown && in.Fleet.CanaryEndpoints > 0
-	if !bothServe || in.Traffic.sharedOutage() || last.GetNumber() >= maxDraws {
+	if !bothServe || in.hasSharedFault() || last.GetNumber() >= maxDraws {
 		return next, ""
 	}
 	gate := checks[in.Plan.ComparisonQuery()]

@@ -17,6 +17,10 @@ const (
 	// than evidence_wait.
 	wantedRequests = 700
 	wantedClients  = 100
+	// Without samples, it waits as the sequential gate does: for this many requests, and for 98%
+	// confidence.
+	unsampledRequests = 130
+	unsampledZ        = 2.05
 	// A concern multiplies those amounts.
 	concernFactor = 3
 	// maxEarlyWait is how long a concern extends another step. After that, a larger share is the
@@ -70,6 +74,8 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	case wantsMore:
 		c = c.waitingFor("no difference so far: %d of %d requests and %d of %d clients compared",
 			min(a.Compared, wantedRequests), wantedRequests, min(a.ComparedClients, wantedClients), wantedClients)
+	case !expired && in.unsampledUndecided():
+		c = c.waitingFor("no difference so far in %d requests; older callers and xDS clients report fewer details, so more are required", a.Compared)
 	case lacking > 0:
 		c = c.waitingFor("no difference so far: %s must serve %d more requests", in.Plan.Canary, lacking)
 	default:
@@ -82,7 +88,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 func (in *Input) investigates() bool {
 	p, a := in.Plan, in.Comparison
 	limit := p.evidenceWait()
-	if a.Compared < concernFactor*wantedRequests && p.DefaultPace() {
+	if a.Compared < concernFactor*wantedRequests && in.waitsForEvidence() {
 		limit *= concernFactor
 	}
 	if a.Concern != comparison.Possible {
@@ -91,16 +97,41 @@ func (in *Input) investigates() bool {
 	if p.Spec.GetEvidenceWaitSeconds() > 0 { // many good releases raise so weak a concern
 		limit = min(limit, p.evidenceWait()+maxEarlyWait)
 	}
-	return in.Dwell < limit && p.DefaultPace() && in.evidenceGathered() < concernFactor
+	return in.Dwell < limit && in.waitsForEvidence() && in.evidenceGathered() < concernFactor
+}
+
+// waitsForEvidence reports whether the settings call for wantedRequests. A user's own steps do so
+// only together with evidence_wait.
+func (in *Input) waitsForEvidence() bool {
+	requested := in.Plan.Spec.GetEvidenceWaitSeconds() > 0 && !in.Fleet.InheritedWait
+	return in.Plan.DefaultPace() || requested && in.Plan.hasControl()
+}
+
+// hasControl reports whether any step leaves stable enough traffic to compare with.
+func (p Plan) hasControl() bool {
+	return p.Step(p.evidenceStep()).GetBasisPoints() <= MaxComparableShare
+}
+
+// canGatherEvidence reports whether waiting would add to the comparison.
+func (in *Input) canGatherEvidence() bool {
+	noControl := in.Fleet.StableDown || in.Traffic.stableHangs()
+	return !noControl && !in.ControlSplit && !in.Plan.Spec.GetNoTraffic()
 }
 
 // wantsMoreEvidence reports whether the evidence step waits for more than the minimum.
-func (in *Input) wantsMoreEvidence() bool {
-	noControl := in.Fleet.StableDown || in.Traffic.stableHangs()
-	if noControl || in.ControlSplit || in.Plan.Spec.GetNoTraffic() {
+func (in *Input) wantsMoreEvidence() bool { return in.canGatherEvidence() && in.waitsForEvidence() }
+
+// unsampledUndecided reports whether a comparison without samples is still too small to rule out
+// an excess of failures. Such callers had the sequential gate by default, which waits as long.
+func (in *Input) unsampledUndecided() bool {
+	a := in.Comparison
+	limited := slices.Contains(a.Accepted, comparison.Failure.String())
+	if a.Unsampled == nil || limited {
 		return false
 	}
-	return in.Plan.DefaultPace()
+	_, highestExcess := a.Unsampled.Excess(unsampledZ)
+	tooFew := a.Compared < unsampledRequests || highestExcess > in.Plan.ErrorLimit()
+	return tooFew && in.Plan.hasControl() && in.canGatherEvidence()
 }
 
 // evidenceGathered is the fraction of the wanted evidence that the rollout has.
@@ -132,6 +163,8 @@ func (in *Input) requestsLacking() uint64 {
 // RequestsNeeded is how many more requests a live rollout requires, for its status.
 func (in *Input) RequestsNeeded() uint64 {
 	switch {
+	case in.Plan.noStepMinimum && in.Plan.advisory:
+		return 0
 	case in.Plan.noStepMinimum:
 		return in.requestsLacking()
 	case in.Plan.Spec.GetNoTraffic(), in.sendsNothing():
@@ -144,7 +177,8 @@ func (in *Input) RequestsNeeded() uint64 {
 // no estimate.
 func (in *Input) TimeToPromotion() time.Duration {
 	p, a, evidenceStep := in.Plan, in.Comparison, in.Plan.evidenceStep()
-	if a.Requests == 0 || in.FirstStepStarted.IsZero() || in.Traffic.sharedOutage() {
+	measuring := p.comparisonDecides() && a.Requests > 0 && !in.FirstStepStarted.IsZero()
+	if !measuring || in.hasSharedFault() {
 		return 0
 	}
 	// How long the canary takes, in the evidence step, to get n more of something.

@@ -50,6 +50,9 @@ type Fleet struct {
 	NeverHealthy    bool      // one has been starting for the whole progress deadline
 
 	Update *donav1.SyncVariantsRequest // nil unless a controller runs the canary
+	// InheritedWait means that evidence_wait is the limit that a controller's service gets by
+	// default, and not the user's request to wait.
+	InheritedWait bool
 }
 
 // CrashNote is a suffix for a reason.

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
-	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -36,6 +35,8 @@ type Progress struct {
 	FullShareFailures uint32 // how often the canary looked worse while stable had no traffic
 	Interrupted       bool   // no host ran for a while, and no call has been reported since
 	Draw              *statev1.CohortDraw
+	Pause             *statev1.CanaryPause // Share is not affected by it
+	Usual             *statev1.Histogram   // stable's calls before the rollout
 
 	Crashes   uint32        // of the canary
 	GoneSince time.Time     // when it lost its last eligible endpoint; zero if it has one
@@ -44,10 +45,10 @@ type Progress struct {
 
 // Comparison is the newest result of the compare gate.
 type Comparison struct {
-	comparison.Assessment
+	Summary
 	Detail string    // the plugin's explanation
 	Began  time.Time // when the plugin was called
-	Usable bool      // the plugin responded, and the response is fresh
+	Usable bool      // the result is fresh, and has a verdict or is explained by the summary
 }
 
 // Sample holds the calls of both variants over the same period. Nil is empty.
@@ -73,6 +74,11 @@ type Traffic struct {
 	Callers                    []*statev1.CallerCounts // of the canary
 	Routes                     []*statev1.RouteCounts
 	WarmupLeft                 time.Duration // 0 before and after the warm-up
+
+	CanaryCalls, StableCalls Observations
+	WorkingRoutes            []uint32 // hashes of the routes that have had a normal response
+	Second                   int64    // the host's wall clock, which the observations use
+	PagesWithoutSticky       bool     // browsers load pages through a proxy without sticky sessions
 }
 
 // Quiet reports whether the canary has had no recent call and has no open stream.

@@ -53,6 +53,7 @@ type Plan struct {
 
 	// The compare gate is a query, and needs neither limit.
 	gateQuery                   int
+	advisory                    bool // its verdict has no effect
 	noErrorLimit, noStepMinimum bool
 }
 
@@ -70,6 +71,7 @@ func PlanOf(spec *donav1.StartRolloutRequest) Plan {
 	if i := slices.IndexFunc(spec.GetAnalysis(), comparison.IsGate); i >= 0 {
 		p.Gate = Compare
 		p.gateQuery = i
+		p.advisory = spec.GetAnalysis()[i].GetAdvisory()
 		p.noErrorLimit = spec.GetMaxErrorPercent() == comparison.NoErrorLimit
 		p.noStepMinimum = spec.GetMinRequests() == comparison.NoStepMinimum
 	}
@@ -123,6 +125,16 @@ func (p Plan) ComparisonQuery() int {
 		return -1
 	}
 	return p.gateQuery
+}
+
+// comparisonDecides reports whether compareRules apply.
+func (p Plan) comparisonDecides() bool { return p.Gate == Compare && !p.advisory }
+
+// HasDecidingCheck reports whether anything evaluates the canary's responses, or an operator must.
+// That is false only if the comparison is advisory and nothing takes its place.
+func (p Plan) HasDecidingCheck() bool {
+	otherLimit := !p.noErrorLimit || p.Limit.CountsOnly
+	return !p.advisory || otherLimit || DecidesWithoutTraffic(p.Spec)
 }
 
 // LimitedSymptoms lists the symptoms for which an explicit limit replaces the comparison.

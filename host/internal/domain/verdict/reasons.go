@@ -74,7 +74,7 @@ func (in *Input) PromotionReason() (reason string, unverified bool) {
 	noTraffic := p.Spec.GetNoTraffic()
 	pastEvidenceStep := !noTraffic && !in.gathersEvidence() && !in.Fleet.StableDown
 	switch {
-	case p.Gate != Compare:
+	case !p.comparisonDecides():
 		return passed, false
 	case noTraffic && a.Compared < p.Limit.minimum() && !DecidesWithoutTraffic(p.Spec):
 		return "promoted on health checks alone, because no_traffic is set", true
@@ -86,4 +86,12 @@ func (in *Input) PromotionReason() (reason string, unverified bool) {
 		return fmt.Sprintf("%s: %s; %d streams stayed open", passed, a.Coverage, streams), false
 	}
 	return passed + ": " + a.Coverage, false
+}
+
+// Warnings describes the settings that harm the users of a live rollout.
+func (in *Input) Warnings() []string {
+	if !in.Traffic.PagesWithoutSticky || in.Fleet.Update != nil { // a joined proxy has no such flag
+		return nil
+	}
+	return []string{"browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; add --sticky to dona proxy"}
 }

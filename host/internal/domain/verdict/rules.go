@@ -84,10 +84,15 @@ func (in *Input) TrafficChecks() (checks []Check) {
 	return checks
 }
 
-// GateCheck turns the result of a query into a check, if that query is the plugin of a gate.
+// GateCheck turns the result of a query into a check, if that query is the plugin of a gate
+// that decides.
 func (in *Input) GateCheck(query int, result Check) (c Check, isGate bool) {
 	switch {
 	case query == in.Plan.ComparisonQuery():
+		result.Difference = in.Comparison.Difference
+		if in.Plan.advisory {
+			return result, false
+		}
 		c, _ = in.compareCheck(result)
 		return c, true
 	case result.Provider == SequentialProvider:

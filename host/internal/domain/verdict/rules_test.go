@@ -36,9 +36,9 @@ func healthy(t *testing.T, gate, settings string) *Input {
 		Plan: PlanOf(spec), Now: now,
 		Progress: Progress{InStep: true, Step: 2, Share: 5000, StepStarted: now.Add(-time.Minute), LastTick: now, Dwell: time.Minute},
 		Fleet:    Fleet{Heartbeat: 5 * time.Second, StableEndpoints: 1, CanaryEndpoints: 1},
-		Comparison: Comparison{Began: now, Usable: true, Assessment: comparison.Assessment{
+		Comparison: Comparison{Began: now, Usable: true, Summary: Summary{Assessment: comparison.Assessment{
 			Coverage: "no worse than v1", Requests: 2000, Clients: 400, Sticky: true, Compared: 1000, ComparedClients: 200,
-		}},
+		}}},
 	}
 	in.serve(calls(0, 1000), calls(0, 1000))
 	return in
@@ -218,6 +218,18 @@ func TestCompareRules(t *testing.T) {
 			in.serve(calls(0, n), calls(0, n))
 		}
 	}
+	unsampled := func(failed, n uint64, dwell time.Duration) func(*Input) {
+		return func(in *Input) {
+			compared(n, dwell)(in)
+			in.Comparison.Unsampled = &tally.Rates{Canary: tally.Rate{Bad: failed, Total: n}, Stable: tally.Rate{Total: n}}
+		}
+	}
+	sharedFault := func(pause *statev1.CanaryPause) func(*Input) {
+		return func(in *Input) {
+			in.observeSharedFault(30)
+			in.Pause = pause
+		}
+	}
 	stableDown := func(standIn string, failed uint64) func(*Input) {
 		return func(in *Input) {
 			in.Fleet.StableDown, in.Fleet.StandIn = true, standIn
@@ -265,6 +277,10 @@ func TestCompareRules(t *testing.T) {
 		},
 		"shared fault": {
 			{"outage", "", serving(calls(900, 1000), calls(900, 1000)), Missing, "waiting for the shared outage to end"},
+			{"worse than before", "", sharedFault(nil), Missing, "on v1, against 0% before the rollout; waiting to see whether v2 is the cause"},
+			{"paused", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Active: true}), Missing, "v2 gets no traffic for a moment"},
+			{"it stopped once", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 1}), Missing, "waiting to see"},
+			{"it stopped twice", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 2}), Breach, "stopped both times that v2 got no traffic"},
 		},
 		"evidence step": {
 			{"enough", "", unchanged, Pass, "no worse than v1"},
@@ -272,6 +288,16 @@ func TestCompareRules(t *testing.T) {
 			{"gathering", "", compared(300, time.Minute), Missing, "300 of 700 requests"},
 			{"the wait is over", "", compared(300, 11*time.Minute), Pass, ""},
 			{"short steps", "step_seconds:5", compared(20, time.Minute), Pass, ""},
+			{"own steps with evidence_wait", "step_seconds:5 evidence_wait_seconds:120", compared(20, time.Minute), Missing, "20 of 700"},
+			{"a controller's evidence_wait", "step_seconds:5 evidence_wait_seconds:120", func(in *Input) {
+				compared(20, time.Minute)(in)
+				in.Fleet.InheritedWait = true
+			}, Pass, ""},
+			{"few from older callers", "step_seconds:5", unsampled(0, 100, time.Minute), Missing, "older callers"},
+			{"enough from older callers", "step_seconds:5", unsampled(0, 130, time.Minute), Pass, ""},
+			{"older callers with failures", "step_seconds:5", unsampled(6, 130, time.Minute), Missing, "older callers"},
+			{"older callers on a quiet service", "step_seconds:5", unsampled(0, 20, 11*time.Minute), Pass, ""},
+			{"a symptom that continued without the canary", "", sharedFault(&statev1.CanaryPause{Unrelated: []string{"not-found"}}), Pass, ""},
 			{"below the minimum", "", compared(19, 11*time.Minute), Missing, "too little traffic"},
 			{"no traffic", "", compared(0, time.Minute), Missing, "no caller reports requests"},
 			{"no traffic is expected", "no_traffic:true", compared(0, time.Minute), Pass, ""},
@@ -386,5 +412,23 @@ func TestNewCohorts(t *testing.T) {
 		if drew := next.GetNumber() > in.Draw.GetNumber(); drew != c.draws || (reason != "") != c.draws {
 			t.Errorf("%s: got %v, %q", name, next, reason)
 		}
+	}
+}
+
+func TestAdvisoryComparisonDecidesNothing(t *testing.T) {
+	in := healthy(t, comparison.Gate, `analysis{name:"mine" provider:"exec"}`)
+	in.Plan.Spec.Analysis[0].Advisory = true
+	in.Plan = PlanOf(in.Plan.Spec)
+	in.Comparison.Assessment = comparison.Assessment{Concern: comparison.Widespread, Difference: "not-found", Sticky: true, Requests: 100}
+	in.observeSharedFault(30)
+	gate, decides := in.GateCheck(0, in.pluginResult())
+	_, drawn := in.NextDraw([]Check{gate})
+	_, paused := in.NextPause()
+	_, unverified := in.PromotionReason()
+	if decides || unverified || in.RequestsNeeded() > 0 {
+		t.Errorf("decides: %t, unverified: %t, requests needed: %d", decides, unverified, in.RequestsNeeded())
+	}
+	if drawn+paused != "" || gate.Difference != "not-found" {
+		t.Errorf("got the actions %q and the difference %q", drawn+paused, gate.Difference)
 	}
 }

@@ -1,18 +1,249 @@
 package verdict
 
-// sharedFault holds the rollout while most requests fail on both variants.
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/comparison"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// A fault that both variants have is invisible to the comparison. It may be an outage or a
+// scanner, or the canary may cause it, through its links or through shared data. The rollout
+// holds while it lasts. If it persists, the canary is paused: a symptom that stops without the
+// canary, and returns with it, is the canary's.
+const (
+	// A shared fault raises a symptom's rate by more than sharedMargin, and at least doubles it.
+	// It has stopped when at most a third of its increase remains, and has returned at half the margin.
+	sharedMargin = 0.1
+	// It is suspected after suspectCalls observations, and persists after persistentCalls and
+	// persistentSeconds.
+	suspectCalls      = 20
+	persistentCalls   = 60
+	persistentSeconds = 60
+
+	// A pause ignores its first settleSeconds, in which clients still follow the canary's links.
+	// It then needs pauseCalls and pauseSeconds, and ends without a result after maxPauseSeconds.
+	settleSeconds   = 5
+	pauseCalls      = 40
+	pauseSeconds    = 15
+	maxPauseSeconds = 300
+	stoppedZ        = 2
+
+	requiredConfirmations = 2
+	maxPauses             = 6
+
+	// observationLifetime is how long the latest calls describe a service, if no others follow.
+	observationLifetime = 10 * time.Minute
+)
+
+// sharedSymptoms are the errors, which a status shows even before a rollout samples calls.
+var sharedSymptoms = []comparison.Symptom{comparison.Failure, comparison.NotFound, comparison.ClientError, comparison.Denied}
+
+// sharedFault holds the rollout while both variants do badly, and rolls back a canary that the
+// pauses have shown to be the cause.
 func (in *Input) sharedFault(c Check) (Check, bool) {
-	if in.starvesStable() || !in.Traffic.sharedOutage() {
+	p := in.Plan
+	fault, found := in.findSharedFault()
+	switch {
+	case in.Pause.GetActive():
+		c.Difference = in.Pause.GetSymptom()
+		c = c.with(Missing, "%s gets no traffic for a moment, to see whether it causes the %s on both variants", p.Canary, nounOf(in.Pause.GetSymptom()))
+	case found && fault.persists && in.confirmations(fault) >= requiredConfirmations:
+		c.Difference = fault.symptom.String()
+		return c.with(Breach, "%s; that stopped both times that %s got no traffic; %s", in.describe(fault), p.Canary, p.acceptAdvice()), true
+	case !in.starvesStable() && in.Traffic.sharedOutage():
+		c = c.with(Missing, "most requests fail on both %s and %s; waiting for the shared outage to end", p.Canary, p.Stable)
+	case found:
+		c.Difference = fault.symptom.String()
+		c = c.with(Missing, "%s; waiting to see whether %s is the cause", in.describe(fault), p.Canary)
+	case in.awaitsRecurrence():
+		c = c.with(Missing, "the %s stopped while %s got no traffic; waiting to see whether they return", nounOf(in.Pause.GetSymptom()), p.Canary)
+	default:
 		return c, false
 	}
 	c.NoData = true
-	return c.with(Missing, "most requests fail on both %s and %s; waiting for the shared outage to end", in.Plan.Canary, in.Plan.Stable), true
+	return c, true
 }
 
-// sharedOutage reports whether most of the latest calls failed on stable, and the canary did no better.
+// sharedOutage reports whether most of the latest calls failed on stable, and the canary did no
+// better. It needs no samples and no earlier calls.
 func (t Traffic) sharedOutage() bool {
 	stable, _ := t.StableRecent.latest(2 * latestCalls)
 	canary, _ := t.CanaryRecent.latest(latestCalls)
 	canaryToo := canary.Total == 0 || mostly(canary)
 	return stable.Bad >= minBad && mostly(stable) && canaryToo
+}
+
+// hasSharedFault reports whether sharedFault applies.
+func (in *Input) hasSharedFault() bool {
+	_, applies := in.sharedFault(Check{})
+	return applies
+}
+
+// fault is a symptom that both variants have far more often than stable did before the rollout.
+type fault struct {
+	probe
+	stable, canary tally.Rate
+	persists       bool // it was present throughout a full period
+	testable       bool // a pause may still explain it
+}
+
+// fixedByCanary reports whether the canary is clearly free of the symptom, or has it half as often
+// as a stable variant that has it in most requests. A pause would then do harm.
+func (f fault) fixedByCanary() bool {
+	free := f.canary.Value() <= f.usual+sharedMargin/3
+	muchBetter := mostly(f.stable) && f.canary.Value() < f.stable.Value()/2
+	proven := f.canary.Total >= TrialCalls && tally.Rates{Canary: f.stable, Stable: f.canary}.Worse(0, passZ)
+	return proven && (free || muchBetter)
+}
+
+func nounOf(symptom string) string {
+	if symptom == comparison.Failure.String() {
+		return "failures"
+	}
+	return symptom + " responses"
+}
+
+func (in *Input) describe(f fault) string {
+	return fmt.Sprintf("both variants have %s, in %s recent requests on %s and %s on %s, against %.0f%% before the rollout",
+		nounOf(f.symptom.String()), f.canary, in.Plan.Canary, f.stable, in.Plan.Stable, 100*f.usual)
+}
+
+// sharedProbe returns false for a symptom that the rollout does not watch.
+func (in *Input) sharedProbe(s comparison.Symptom) (probe, bool) {
+	p, known := newProbe(s, in.Usual, in.Comparison.Accepted)
+	if s == comparison.Failure && len(in.Plan.Spec.GetFailureStatuses()) > 0 {
+		return p, false // failures meant something else before the rollout
+	}
+	return p, known
+}
+
+// sinceChange returns the calls that were compared since the rollout began or the last pause ended.
+func (in *Input) sinceChange(o Observations) Observations {
+	age := min(in.Now.Sub(in.FirstStepStarted), observationLifetime)
+	since := max(in.Traffic.Second-int64(age.Seconds()), in.Pause.GetChangedUnix())
+	return o.where(func(call *statev1.Observation) bool { return call.Compared && call.Second >= since })
+}
+
+func (in *Input) findSharedFault() (fault, bool) {
+	if in.starvesStable() || in.Fleet.StableDown {
+		return fault{}, false
+	}
+	stable, full := in.sinceChange(in.Traffic.StableCalls).latest(persistentCalls, persistentSeconds)
+	canary, _ := in.sinceChange(in.Traffic.CanaryCalls).latest(suspectCalls, persistentSeconds)
+	if len(stable) < suspectCalls {
+		return fault{}, false
+	}
+	for _, s := range sharedSymptoms {
+		p, watched := in.sharedProbe(s)
+		if !watched {
+			continue
+		}
+		f := fault{probe: p, stable: p.rate(stable), canary: p.rate(canary)}
+		f.testable = in.Pause.GetCount() < maxPauses && !slices.Contains(in.Pause.GetUnrelated(), s.String())
+		increase := max(sharedMargin, p.usual)
+		if in.confirmations(f) > 0 {
+			increase /= 2
+		}
+		if f.fixedByCanary() || !p.exceeds(stable, p.usual+increase) {
+			continue
+		}
+		working := in.Traffic.WorkingRoutes
+		if f.testable || p.widespread(stable.onWorkingRoutes(working), working) {
+			f.persists = full && p.throughout(stable)
+			return f, true
+		}
+	}
+	return fault{}, false
+}
+
+// throughout reports whether each third of the observations has the symptom, unlike after a burst.
+func (p probe) throughout(o Observations) bool {
+	for third := range slices.Chunk(o, (len(o)+2)/3) {
+		if p.rate(third).Value() <= p.usual+sharedMargin/3 {
+			return false
+		}
+	}
+	return true
+}
+
+func (in *Input) confirmations(f fault) uint32 {
+	if in.Pause.GetSymptom() != f.symptom.String() {
+		return 0
+	}
+	return in.Pause.GetConfirmations()
+}
+
+// awaitsRecurrence reports whether a symptom stopped in the last pause, and the canary has not
+// served for a full period since.
+func (in *Input) awaitsRecurrence() bool {
+	_, full := in.sinceChange(in.Traffic.StableCalls).latest(persistentCalls, persistentSeconds)
+	expired := in.Traffic.Second-in.Pause.GetChangedUnix() > int64(observationLifetime.Seconds())
+	return in.Pause.GetConfirmations() > 0 && !full && !expired
+}
+
+// NextPause returns the state of the pause after a tick. The reason is empty unless a pause
+// begins or ends.
+func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
+	if !in.Plan.comparisonDecides() {
+		return in.Pause, ""
+	}
+	next = &statev1.CanaryPause{}
+	proto.Merge(next, in.Pause)
+	if next.Active {
+		reason = in.endPause(next)
+		if reason == "" {
+			return in.Pause, ""
+		}
+		next.Active = false
+		next.ChangedUnix = in.Traffic.Second
+		return next, reason
+	}
+	f, found := in.findSharedFault()
+	switch {
+	case found && f.persists && f.testable:
+		next.Confirmations = in.confirmations(f)
+		next.Symptom = f.symptom.String()
+		next.Active = true
+		next.ChangedUnix = in.Traffic.Second
+		next.Count++
+		return next, fmt.Sprintf("%s; %s gets no traffic for a moment, to see whether it is the cause", in.describe(f), in.Plan.Canary)
+	case next.Confirmations > 0 && !in.awaitsRecurrence(): // the symptom did not return with the canary
+		next.Confirmations = 0
+		return next, ""
+	}
+	return in.Pause, ""
+}
+
+// endPause records the result of an active pause and explains it. It returns "" if the pause continues.
+func (in *Input) endPause(pause *statev1.CanaryPause) string {
+	began, noun := pause.ChangedUnix, nounOf(pause.Symptom)
+	at := slices.IndexFunc(sharedSymptoms, func(s comparison.Symptom) bool { return s.String() == pause.Symptom })
+	p, watched := in.sharedProbe(sharedSymptoms[max(at, 0)])
+	before, _ := in.Traffic.StableCalls.where(func(call *statev1.Observation) bool { return call.Compared && call.Second <= began }).latest(persistentCalls, persistentSeconds)
+	during, enough := in.Traffic.StableCalls.where(func(call *statev1.Observation) bool {
+		return !call.Compared && call.Second >= began+settleSeconds
+	}).latest(pauseCalls, pauseSeconds)
+	rates := tally.Rates{Canary: p.rate(before), Stable: p.rate(during)}
+	overdue := in.Traffic.Second-began > maxPauseSeconds || in.Traffic.Second < began
+	cancelled := !watched || in.Fleet.StableDown
+	switch {
+	case cancelled, !enough && overdue:
+	case !enough:
+		return ""
+	case rates.Stable.Value() > p.usual+sharedMargin/3 && !rates.Worse(0, stoppedZ):
+		pause.Confirmations = 0
+		pause.Unrelated = append(pause.Unrelated, pause.Symptom)
+		return fmt.Sprintf("the %s continued without %s, in %s requests, so it gets its share again", noun, in.Plan.Canary, rates.Stable)
+	case rates.Worse(0, stoppedZ) && rates.Stable.Value()-p.usual <= (rates.Canary.Value()-p.usual)/3:
+		pause.Confirmations++
+		return fmt.Sprintf("the %s fell to %s requests without %s; it gets its share again, to see whether they return", noun, rates.Stable, in.Plan.Canary)
+	}
+	pause.Confirmations = 0
+	return fmt.Sprintf("the cause of the %s is unknown, so %s gets its share again", noun, in.Plan.Canary)
 }

@@ -2,10 +2,12 @@ package verdict
 
 import (
 	"cmp"
+	"fmt"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -36,6 +38,32 @@ func (p Plan) FailureLimit(counts *statev1.StepCounts, accepted bool) float64 {
 func (o Outcomes) FailsAsSuccessor(limit float64, wasFailing bool) bool {
 	limit = cmp.Or(limit, mostRate)
 	return !o.recovered(limit) && (wasFailing || o.Exceeds(limit))
+}
+
+// A successor has a new symptom after this many observations over this many seconds.
+const (
+	symptomCalls   = 10
+	symptomSeconds = 10
+)
+
+// NewSymptom describes a symptom other than failures that most of a successor's latest calls
+// have, although it was rare before the promotion. It is empty if there is none. was is its
+// previous result, which stands until enough calls show otherwise.
+func NewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string, was string) string {
+	all := Observations(w.GetObservations())
+	latest, enough := all.onWorkingRoutes(w.GetWorkingRoutes()).latest(symptomCalls, symptomSeconds)
+	switch {
+	case len(all) == 0:
+		return ""
+	case !enough:
+		return was
+	}
+	for s := comparison.NotFound; s < comparison.None; s++ {
+		if p, known := newProbe(s, usual, accepted); known && p.widespread(latest, w.GetWorkingRoutes()) {
+			return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(s.String()), p.rate(latest), 100*p.usual))
+		}
+	}
+	return ""
 }
 
 // PreventsStop reports whether the very latest calls fail too often for a standby to stop. It

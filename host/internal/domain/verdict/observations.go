@@ -1,0 +1,159 @@
+package verdict
+
+import (
+	"hash/fnv"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/comparison"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// When no variant can serve as a control group, the latest sampled calls are compared with what
+// was usual earlier. Scanners make that unreliable, so a symptom must also be spread over the
+// clients, each of which has the same weight.
+const (
+	// minUsualCalls is how many calls show what is usual.
+	minUsualCalls = 20
+	// A widespread symptom has rareFactor times its usual rate.
+	rareFactor = 3
+	// noticeable is the lowest median that a slow response is measured against here. Without a
+	// control group, a busy machine could otherwise make a fast service look slow.
+	noticeable = 100 * time.Millisecond
+)
+
+// RouteHash identifies a route in an Observation. It is 0 for a call without a route.
+func RouteHash(route string) uint32 {
+	if route == "" {
+		return 0
+	}
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(route)) // never fails
+	return max(1, h.Sum32())
+}
+
+// StoredSymptom converts a symptom for a window, in which 0 is a normal response.
+func StoredSymptom(s comparison.Symptom) uint32 {
+	if s == comparison.None {
+		return 0
+	}
+	return uint32(s) + 1
+}
+
+// Observations are sampled calls to one variant, oldest first.
+type Observations []*statev1.Observation
+
+// where returns the observations that match.
+func (o Observations) where(matches func(*statev1.Observation) bool) Observations {
+	return slices.DeleteFunc(slices.Clone(o), func(call *statev1.Observation) bool { return !matches(call) })
+}
+
+// latest returns the fewest newest observations that number n and span the given seconds. If
+// there are not enough, it returns all.
+func (o Observations) latest(n int, seconds int64) (_ Observations, enough bool) {
+	for from := len(o) - n; from >= 0; from-- {
+		if o[len(o)-1].Second-o[from].Second >= seconds {
+			return o[from:], true
+		}
+	}
+	return o, false
+}
+
+// onWorkingRoutes omits the symptoms of routes that have never had a normal response, such as
+// those that scanners try. If no route has had one, it omits nothing.
+func (o Observations) onWorkingRoutes(working []uint32) Observations {
+	return o.where(func(call *statev1.Observation) bool {
+		unnamed := call.Route == 0 || len(working) == 0
+		return call.Symptom == 0 || unnamed || slices.Contains(working, call.Route)
+	})
+}
+
+// A probe measures one symptom in observations.
+type probe struct {
+	symptom  comparison.Symptom
+	usual    float64       // its rate
+	median   time.Duration // for the symptom Slow
+	accepted []uint32      // routes on which it is deliberate
+}
+
+// newProbe returns false if the symptom is accepted, or if its usual rate is unknown.
+func newProbe(s comparison.Symptom, usual *statev1.Histogram, accepted []string) (p probe, known bool) {
+	p.symptom = s
+	for _, difference := range accepted {
+		if route, found := strings.CutPrefix(difference, s.String()+":"); found {
+			p.accepted = append(p.accepted, RouteHash(route))
+		}
+	}
+	rate := tally.Rate{Bad: tally.SymptomCount(usual, StoredSymptom(s)), Total: tally.Total(usual.GetSymptoms())}
+	switch s {
+	case comparison.RedirectLoop, comparison.Empty, comparison.GraphQLError: // only samples show these
+		rate.Total = usual.GetSampled()
+	case comparison.Slow:
+		p.median = max(tally.Latency(usual, 50), noticeable)
+		rate = tally.Rate{Total: tally.Timed(usual)}
+		for i, n := range usual.GetCounts() {
+			if comparison.IsSlow(time.Duration(tally.BucketLow(i+1))*time.Microsecond, p.median) {
+				rate.Bad += n
+			}
+		}
+	}
+	p.usual = rate.Value()
+	return p, usual.GetRequests() >= minUsualCalls && rate.Total > 0 && !slices.Contains(accepted, s.String())
+}
+
+func (p probe) affects(call *statev1.Observation) bool {
+	has := call.Symptom == StoredSymptom(p.symptom)
+	if p.symptom == comparison.Slow {
+		has = call.Symptom == 0 && comparison.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
+	}
+	return has && !slices.Contains(p.accepted, call.Route)
+}
+
+func (p probe) rate(o Observations) tally.Rate {
+	return tally.Rate{Bad: uint64(len(o.where(p.affects))), Total: uint64(len(o))}
+}
+
+// byClient returns the mean of the clients' own rates, and how many of them are affected. A call
+// without a client counts as a client of its own.
+func (p probe) byClient(o Observations) (mean float64, affected, clients int) {
+	var rates []tally.Rate
+	index := map[uint32]int{}
+	for _, call := range o {
+		at, seen := index[call.Client]
+		if !seen || call.Client == 0 {
+			at = len(rates)
+			index[call.Client] = at
+			rates = append(rates, tally.Rate{})
+		}
+		rates[at].Total++
+		if p.affects(call) {
+			rates[at].Bad++
+		}
+	}
+	for _, r := range rates {
+		mean += r.Value() / float64(len(rates))
+		if r.Bad > 0 {
+			affected++
+		}
+	}
+	return mean, affected, len(rates)
+}
+
+// exceeds reports whether the symptom is above a rate, both by request and by client. One or two
+// clients count only if they are the majority, as when all requests come from one address.
+func (p probe) exceeds(o Observations, rate float64) bool {
+	mean, affected, clients := p.byClient(o)
+	spread := affected >= minBad || 2*affected > clients
+	return spread && min(p.rate(o).Value(), mean) > rate
+}
+
+// widespread reports whether most requests and most clients have the symptom on routes that are
+// known to work. Fewer than three clients may be scanners, so nearly all of their requests must
+// have it, and some route must have worked.
+func (p probe) widespread(o Observations, working []uint32) bool {
+	_, affected, _ := p.byClient(o)
+	certain := affected >= minBad || len(working) > 0 && p.rate(o).Value() >= BrokenRate
+	return certain && p.exceeds(o, max(mostRate, rareFactor*p.usual))
+}

@@ -1,0 +1,47 @@
+package verdict
+
+import (
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+// Summary is the host's own description of the evidence that it sent to the compare gate's
+// plugin. The plugin only has to return a verdict, so a user's plugin can replace it.
+type Summary struct {
+	comparison.Assessment
+	Accepted []string `json:"accepted,omitempty"` // differences that are not compared
+	// Unsampled has the failures of both variants if no caller reports samples, and is otherwise nil.
+	Unsampled *tally.Rates `json:"unsampled,omitempty"`
+}
+
+// Summarize describes a request to the plugin. If the plugin passed it, nothing is suspected.
+func Summarize(req *pluginv1.EvaluateRequest, passed bool) Summary {
+	c := req.GetComparison()
+	s := Summary{Accepted: c.GetAccepted()}
+	if passed {
+		s.Assessment = comparison.Measure(c, req.GetStableVariant())
+	} else {
+		s.Assessment = comparison.Assess(c, req.GetStepPercent(), req.GetStableVariant())
+	}
+	sampled := c.GetAll().GetCanary().GetRequests() + c.GetAll().GetStable().GetRequests()
+	if unsampled := c.GetUnidentified(); sampled == 0 && unsampled != nil {
+		s.Unsampled = &tally.Rates{Canary: failuresOf(unsampled.GetCanary()), Stable: failuresOf(unsampled.GetStable())}
+	}
+	return s
+}
+
+func failuresOf(c *donav1.Cohort) tally.Rate {
+	r := tally.Rate{Total: c.GetRequests()}
+	for _, count := range c.GetSymptoms() {
+		if count.GetSymptom() == comparison.Failure.String() {
+			r.Bad = count.GetRequests()
+		}
+	}
+	return r
+}
+
+// Explains reports whether the summary accounts for a result without a verdict. Otherwise the
+// plugin has a reason of its own, and the rollout holds.
+func (s Summary) Explains() bool { return s.Concern != comparison.NoConcern || s.Compared == 0 }
