@@ -116,6 +116,7 @@ func TestBenchmark(t *testing.T) {
 			if c.trace = trace; c.gate == "" {
 				c.gate = comparison.Gate
 			}
+			c.before = min(max(time.Duration(600/c.rate)*time.Second, 15*time.Second), 20*time.Minute)
 			for _, c.release = range releases {
 				for run := range uint64(max(1, *runs/row.divisor)) {
 					c.seed = (*firstSeed+run)<<32 | uint64(crc32.ChecksumIEEE([]byte(trace.name+row.name+c.release.name)))

@@ -1,7 +1,9 @@
 package verdictsim
 
 import (
+	"math"
 	"math/rand/v2"
+	"path"
 	"time"
 )
 
@@ -16,9 +18,11 @@ const (
 type exchange struct {
 	request
 	stream   bool // the response stays open until the client leaves
+	html     bool
 	location string
 
 	canary    bool
+	lastPage  string        // the variant of the client's previous page
 	minor     bool          // it is for the trace's minor path
 	dice      float64       // uniform in [0, 1)
 	elapsed   time.Duration // since the rollout started
@@ -38,6 +42,10 @@ type release struct {
 	total      bool                                             // it breaks every request
 	respond    func(*exchange)                                  // for both variants; may be nil
 	rewrite    func(r *request, page string, random *rand.Rand) // page is the variant of the client's last page
+
+	links     map[string]string // by variant: a file that a client loads after each page
+	noCookies bool              // the clients are programs that keep no cookies
+	scan      time.Duration     // how long a scanner runs, from the time of the incident
 }
 
 func onCanary(edit func(*exchange)) func(*exchange) {
@@ -48,9 +56,18 @@ func onCanary(edit func(*exchange)) func(*exchange) {
 	}
 }
 
-const brokenClient = -1
+const brokenClient, scanner = -1, -2
 
 var bundles = map[string]string{stable: "/assets/app.3f9a1c7e.js", canary: "/assets/app.b81d04e2.js"}
+
+// Neither variant has the file that the canary links to.
+var downloads = map[string]string{stable: "/packages/left-pad.tgz", canary: "/registry/packages/left-pad.tgz"}
+
+func lacksCanaryDownload(x *exchange) {
+	if x.path == downloads[canary] {
+		x.status = 404
+	}
+}
 
 var releases = []release{
 	{name: "identical", kind: good},
@@ -101,4 +118,20 @@ var releases = []release{
 			x.status = 404
 		}
 	})},
+
+	{name: "a short scan", kind: good, scan: 30 * time.Second},
+	{name: "an endless scan", kind: good, scan: math.MaxInt64},
+	// The server of a single-page application responds to unknown paths with its index page.
+	{name: "scripts are HTML", kind: gross, links: bundles, respond: func(x *exchange) {
+		exists := !x.canary && x.path == bundles[stable]
+		x.html = x.isPage() || path.Dir(x.path) == "/assets" && !exists
+	}},
+	{name: "dead links", kind: gross, links: downloads, respond: lacksCanaryDownload},
+	{name: "dead links without cookies", kind: gross, links: downloads, respond: lacksCanaryDownload, noCookies: true},
+	{name: "another session key", kind: subtle, respond: func(x *exchange) {
+		moved := x.lastPage != "" && (x.lastPage == canary) != x.canary
+		if moved && x.isPage() {
+			x.status, x.location = 302, "/sign-in"
+		}
+	}},
 }

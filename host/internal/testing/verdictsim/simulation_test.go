@@ -6,12 +6,14 @@ package verdictsim
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"math"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"net/url"
 	"path"
 	"slices"
@@ -23,6 +25,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -40,6 +44,7 @@ type scenario struct {
 	gate      string // empty = compare
 	seed      uint64
 	patience  time.Duration // after which a client gives up; 0 = never
+	before    time.Duration // how long stable has traffic before the rollout
 
 	begin    func(*simulation)                 // optional; starts the rollout in another way
 	settings func(*donav1.StartRolloutRequest) // optional
@@ -68,7 +73,12 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &simulation{scenario: c, host: newHost(t, c.reports), random: rand.New(rand.NewPCG(c.seed, 1)), cookies: map[int]string{}, pages: map[int]string{}}
 		s.position, s.incident = s.random.IntN(len(c.trace.requests)), time.Duration(s.random.IntN(200))*time.Second
-		s.start()
+		if c.before == 0 {
+			s.start()
+		} else {
+			weights := &donav1.SetWeightsRequest{Service: web, Shares: []*donav1.VariantShare{{Variant: stable, BasisPoints: comparison.FullShare}}}
+			must(t, s.rollouts.SetWeights(t.Context(), "test", weights, func(store.ReadTx) error { return nil }))
+		}
 		for range 2 {
 			client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", "eu"), dona.WithLogger(slog.New(slog.DiscardHandler)))
 			must(t, err)
@@ -76,6 +86,11 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 			proxy, err := client.Ingress(dona.IngressConfig{Service: web, Sticky: !c.notSticky, Transport: s})
 			must(t, cmp.Or(err, client.Service(web).Ready(t.Context())))
 			s.proxies = append(s.proxies, proxy)
+		}
+		if c.before > 0 {
+			s.started = time.Now().Add(c.before)
+			s.sendTraffic(c.before, func() bool { return true })
+			s.start()
 		}
 		test(t, s)
 	})
@@ -99,7 +114,16 @@ func (s *simulation) replay(limit time.Duration) *donav1.RolloutStatus {
 }
 
 func (s *simulation) replayWhile(limit time.Duration, condition func() bool) *donav1.RolloutStatus {
+	s.sendTraffic(limit, condition)
+	return s.detail().Status
+}
+
+func (s *simulation) sendTraffic(limit time.Duration, condition func() bool) {
 	var inFlight sync.WaitGroup
+	scanning, stopScanning := context.WithCancel(s.t.Context())
+	if s.release.scan > 0 {
+		inFlight.Go(func() { s.scan(scanning, &inFlight) })
+	}
 	var pause time.Duration // a burst saves up its gaps
 	for end := time.Now().Add(limit); time.Now().Before(end) && condition(); s.position++ {
 		r := s.trace.requests[s.position%len(s.trace.requests)]
@@ -107,19 +131,28 @@ func (s *simulation) replayWhile(limit time.Duration, condition func() bool) *do
 			time.Sleep(pause)
 			pause = 0
 		}
-		req, x := s.prepare(r)
+		x := s.prepare(r)
 		proxy := s.proxies[s.random.IntN(len(s.proxies))]
-		inFlight.Go(func() { s.send(proxy, req, x.client) })
+		inFlight.Go(func() { s.send(proxy, x) })
 		synctest.Wait() // keeps the order of requests
 	}
+	stopScanning()
 	inFlight.Wait()
-	return s.detail().Status
+}
+
+// scan requests paths that do not exist, from the time of the incident. It adds half as much
+// traffic again, and at least 2 requests/s.
+func (s *simulation) scan(ctx context.Context, inFlight *sync.WaitGroup) {
+	begin, interval := s.started.Add(s.incident), time.Duration(float64(time.Second)/max(2, s.rate/2))
+	for n, wait := 0, time.Until(begin); backoff.Sleep(ctx, wait) == nil && time.Since(begin) < s.release.scan; n, wait = n+1, interval {
+		r := request{client: scanner, method: http.MethodGet, path: fmt.Sprintf("/%c%c.php", 'a'+n%26, 'a'+n/26%26), status: http.StatusNotFound, bytes: 200, latency: 5 * time.Millisecond}
+		inFlight.Go(func() { s.send(s.proxies[n%len(s.proxies)], &exchange{request: r}) })
+	}
 }
 
 type exchangeKey struct{}
 
-// prepare builds the request of a browser with a cookie jar.
-func (s *simulation) prepare(r request) (*http.Request, *exchange) {
+func (s *simulation) prepare(r request) *exchange {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.clients > 0 {
@@ -129,19 +162,38 @@ func (s *simulation) prepare(r request) (*http.Request, *exchange) {
 		s.release.rewrite(&r, s.pages[r.client], s.random)
 	}
 	r.latency = time.Duration(float64(r.latency) * math.Exp(0.5*s.random.NormFloat64()))
-	x := &exchange{request: r, location: "/elsewhere", minor: r.path == s.trace.minorPath, dice: s.random.Float64(), elapsed: time.Since(s.started), incident: s.incident}
-	mode := "navigate"
-	if slices.Contains([]string{".css", ".js", ".png", ".jpg", ".gif", ".ico", ".ttf"}, path.Ext(r.path)) {
-		mode = "no-cors"
+	return &exchange{
+		request: r, location: "/elsewhere", lastPage: s.pages[r.client], minor: r.path == s.trace.minorPath,
+		dice: s.random.Float64(), elapsed: time.Since(s.started), incident: s.incident,
 	}
-	req := &http.Request{
-		Method: r.method, URL: &url.URL{Path: r.path}, Host: "example.org", ProtoMajor: 1, ProtoMinor: 1, RemoteAddr: "127.0.0.1:1",
-		Header: http.Header{"Sec-Fetch-Mode": {mode}, "Cookie": {s.cookies[r.client]}}, Body: http.NoBody,
-	}
-	return req.WithContext(context.WithValue(context.Background(), exchangeKey{}, x)), x
 }
 
-func (s *simulation) send(proxy *dona.Ingress, req *http.Request, client int) {
+func (r request) isPage() bool {
+	return !slices.Contains([]string{".css", ".js", ".png", ".jpg", ".gif", ".ico", ".ttf", ".tgz"}, path.Ext(r.path))
+}
+
+// newRequest builds the request of a browser with a cookie jar, or of a program without one.
+// Every client has its own address.
+func (s *simulation) newRequest(x *exchange) *http.Request {
+	address := netip.AddrFrom4([4]byte{127, byte(x.client >> 16), byte(x.client >> 8), byte(x.client)})
+	req := &http.Request{
+		Method: x.method, URL: &url.URL{Path: x.path}, Host: "example.org", ProtoMajor: 1, ProtoMinor: 1,
+		RemoteAddr: netip.AddrPortFrom(address, 1).String(), Header: http.Header{}, Body: http.NoBody,
+	}
+	if x.client != scanner && !s.release.noCookies {
+		mode := "no-cors"
+		if x.isPage() {
+			mode = "navigate"
+		}
+		s.mu.Lock()
+		req.Header = http.Header{"Sec-Fetch-Mode": {mode}, "Cookie": {s.cookies[x.client]}}
+		s.mu.Unlock()
+	}
+	return req.WithContext(context.WithValue(context.Background(), exchangeKey{}, x))
+}
+
+func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
+	req := s.newRequest(x)
 	if s.patience > 0 {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
@@ -152,12 +204,17 @@ func (s *simulation) send(proxy *dona.Ingress, req *http.Request, client int) {
 	response := &httptest.ResponseRecorder{}
 	proxy.Forward(response, req, &result)
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	if cookie, _, set := strings.Cut(response.Header().Get("Set-Cookie"), ";"); set {
-		s.cookies[client] = cookie
+		s.cookies[x.client] = cookie
 	}
-	if req.Header.Get("Sec-Fetch-Mode") == "navigate" {
-		s.pages[client] = result.Endpoint.Variant
+	if x.isPage() {
+		s.pages[x.client] = result.Endpoint.Variant
+	}
+	s.mu.Unlock()
+	if link := s.release.links[result.Endpoint.Variant]; link != "" && x.isPage() && response.Code == http.StatusOK {
+		linked := *x
+		linked.method, linked.path, linked.bytes, linked.minor = http.MethodGet, link, len(body), false
+		s.send(proxy, &linked)
 	}
 }
 
@@ -187,6 +244,9 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	if n := min(x.bytes, len(body)); n > 0 && req.Method != http.MethodHead && x.status != http.StatusNotModified {
 		resp.Body, resp.ContentLength = io.NopCloser(strings.NewReader(body[:n])), int64(n)
+	}
+	if x.html {
+		resp.Header.Set("Content-Type", "text/html")
 	}
 	if x.stream {
 		events, w := io.Pipe()

@@ -49,11 +49,13 @@ func TestDefaultVerdicts(t *testing.T) {
 		"fails 20%": `failed \(500\)`, "always 404": "^the service returned 404", "always 401": "^the service returned 401",
 		"redirects to itself": "redirected to itself", "empty bodies": "empty response", "10 times slower": `was slow .*\(median`,
 		"fails 3%": `^the service failed`, "one path fails": `^GET /cart failed`,
-		"one path is 404": `^GET /cart returned 404 for \d+ of \d+ visitors on v2, and 0 of \d+ on v1; .* dona rollout accept web --variant v2$`,
+		"one path is 404":  `^GET /cart returned 404 for \d+ of \d+ visitors on v2, and 0 of \d+ on v1; .* dona rollout accept web --variant v2$`,
+		"scripts are HTML": `^GET /assets/\*\.js returned HTML instead of a script or style sheet`,
+		"dead links":       `returned 404 .*GET /registry/packages/left-pad\.tgz`,
 	}
 	for i, r := range releases {
 		t.Run(r.name, func(t *testing.T) {
-			scenario{release: r, seed: uint64(i)}.run(t, func(_ *testing.T, s *simulation) {
+			scenario{release: r, seed: uint64(i), before: time.Minute}.run(t, func(_ *testing.T, s *simulation) {
 				if r.kind == good {
 					s.expect(15*time.Minute, promoted, `no worse than v1 in \d+ requests from \d+ visitors; failures in up to \d+% .* missed`)
 				} else {
@@ -82,6 +84,14 @@ func TestFewClients(t *testing.T) {
 		})
 		scenario{rate: 1, clients: clients, release: named("one broken client")}.run(t, func(_ *testing.T, s *simulation) {
 			s.expect(time.Hour, promoted, "no worse than v1")
+		})
+	}
+}
+
+func TestFewClientsLoseTheirSessions(t *testing.T) {
+	for seed := range uint64(3) {
+		scenario{rate: 1, clients: 8, release: named("another session key"), seed: seed, before: time.Minute}.run(t, func(_ *testing.T, s *simulation) {
+			s.expect(time.Hour, rolledBack, "redirected for .* after a visitor moved between v1 and v2")
 		})
 	}
 }
