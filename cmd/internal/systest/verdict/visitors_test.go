@@ -98,7 +98,11 @@ func shopPage(random *rand.Rand) string {
 
 // get loads a page and returns its status, or 0 if that fails, as it does in a redirect loop.
 func (v *visitors) get(ctx context.Context, client *http.Client, proxy, path string) int {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+proxy+path, nil)
+	return v.navigate(ctx, client, proxy, http.MethodGet, path)
+}
+
+func (v *visitors) navigate(ctx context.Context, client *http.Client, proxy, method, path string) int {
+	request, err := http.NewRequestWithContext(ctx, method, "http://"+proxy+path, nil)
 	if err != nil {
 		return 0
 	}

@@ -12,7 +12,7 @@ MODE = "rwc" if __name__ == "__main__" else "rw"
 DATABASE = f"file:{os.environ['DATABASE']}?mode={MODE}"
 
 settings.configure(
-    SECRET_KEY="only for this test",
+    SECRET_KEY="another key" if FAULT == "secret-key" else "only for this test",
     ALLOWED_HOSTS=["*"],
     ROOT_URLCONF=__name__,
     # The default handler renders a report of every error, which overloads a small machine.
@@ -33,7 +33,7 @@ application = get_wsgi_application()
 from django.contrib.auth.decorators import login_required  # noqa: E402
 from django.db import connection, models  # noqa: E402
 from django.http import HttpResponse  # noqa: E402
-from django.shortcuts import get_object_or_404  # noqa: E402
+from django.shortcuts import get_object_or_404, redirect  # noqa: E402
 from django.urls import path  # noqa: E402
 from django.utils.html import format_html_join  # noqa: E402
 
@@ -72,7 +72,25 @@ def login(request):
     return HttpResponse("<h1>Sign in</h1>")
 
 
+def account(request):
+    if "customer" not in request.session:
+        return redirect("/sign-in")
+    return HttpResponse("<h1>Your account</h1>")
+
+
+def sign_in(request):
+    request.session["customer"] = True
+    return redirect("/account")
+
+
+def save(request):
+    return redirect("/account")
+
+
 urlpatterns = [
+    path("account", account),
+    path("sign-in", sign_in),
+    path("save", save),
     path("", home),
     path("up", lambda request: HttpResponse("ok")),
     path("products/<int:pk>", product),
