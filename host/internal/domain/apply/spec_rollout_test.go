@@ -116,6 +116,10 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 	compare("--reshuffle", "") // the only default that differs
 	compare("--reshuffle --gate compare", "gate: compare")
 	compare("--reshuffle --gate compare --max-error 5 --min-requests 20", "gate: compare, max_error: 5, min_requests: 20")
+	const advisory = "gate: compare, analysis: [{name: own, provider: exec}, " + advisoryComparison + "]"
+	compare("--reshuffle --gate compare --provider own=exec --advisory compare", advisory)
+	compare("--reshuffle --provider own=exec --advisory compare --advisory compare", advisory)
+	compare("--reshuffle --gate compare --provider compare=exec --advisory compare", "gate: compare, analysis: [{name: compare, provider: exec, advisory: true}]")
 	all := compare(allFlags, allKeys)
 	all.NoTraffic = compare("--reshuffle --no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
 

@@ -1,0 +1,62 @@
+//go:build linux
+
+package cli
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/internal/systest"
+)
+
+func TestCommandsWarnAboutCustomSteps(t *testing.T) {
+	s := newSandbox(t)
+	s.startMTLSHost("web")
+	s.Write("web.yaml", "{service: web, rollout: {gate: compare, step: 1m}}")
+	const warning = "instead of waiting for 700; to wait for them, add "
+	s.mustPrint(0, warning+"evidence_wait: 10m", "dona validate -f web.yaml")
+	s.mustPrint(5, warning+"evidence_wait: 10m", "dona diff -f web.yaml")
+	s.mustPrint(0, warning+"evidence_wait: 10m", "dona apply -f web.yaml")
+	s.mustPrint(0, warning, "echo '{service: web, rollout: {step: 2m}}' | dona apply -f -") // the stored gate stays
+
+	s.register("v1", systest.Serve(s, func(http.ResponseWriter, *http.Request) {}))
+	const start = "dona rollout start web --stable v1 --canary v2 --gate compare --step 1m --supersede"
+	s.mustPrint(0, warning+"--evidence-wait 10m", start)
+	if out := s.sh(start + " --evidence-wait 10m"); strings.Contains(out, warning) {
+		t.Errorf("the warning remains after following it:\n%s", out)
+	}
+}
+
+func TestCommandsPrintARolloutsWarningOnce(t *testing.T) {
+	s := newSandbox(t, "curl")
+	s.startMTLSHost("web")
+	page := systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte("<html></html>")) // the client may have left
+	})
+	s.register("v1", page)
+	s.sh("dona policy set web --hold-new-variants")
+	s.register("v2", systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte("<html>new</html>"))
+	}))
+	front := s.Address()
+	s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
+	s.Write("web.yaml", "{service: web, variant: v2, rollout: {gate: compare, steps: [50, 100], step: 1h, evidence_wait: 1m}}")
+	apply := s.start("apply", "dona apply -f web.yaml --wait")
+
+	const warning = "add --sticky"
+	browse := "curl -s -H 'Accept: text/html' -H 'Sec-Fetch-Dest: document' -H 'Sec-Fetch-Mode: navigate' http://" + front
+	s.untilPrinted(warning, browse+" || true; dona rollout status web || true")
+	apply.WaitForOutput(warning)
+	for _, command := range []string{
+		"dona status web",
+		"dona rollout status web",
+		"dona rollout status web --json",
+	} {
+		if out := s.sh("%s", command); strings.Count(out, warning) != 1 {
+			t.Errorf("%s must warn once, but prints:\n%s", command, out)
+		}
+	}
+	s.sh("dona rollout promote web --all")
+	apply.expectExit(0)
+}
