@@ -1,5 +1,5 @@
 // Package lifecycle decides when a variant retires and when its instances may stop. It is
-// pure: package rollout reads the evidence, and acts on the decision.
+// pure: package variants reads the evidence, and acts on the decision.
 //
 // A stop cannot be undone, so it requires evidence that is positive, fresh and replicated:
 // the decision is on the required replicas, the successors' endpoints have been heard from,
@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 )
 
 // Stage is a variant's place in its lifecycle.
@@ -31,9 +33,6 @@ const AwaitsConfirmation = "the store was restored and may be outdated; check do
 
 // AwaitsReplicas is the reason that nothing stops while a failover could undo the decision.
 const AwaitsReplicas = "the store's replicas have not confirmed the decision"
-
-// brokenRate is the failure rate at which a variant is of no use as a fallback.
-const brokenRate = 0.9
 
 // Variant is the current evidence about one variant.
 type Variant struct {
@@ -93,7 +92,7 @@ func Next(s Service, v Variant, elapsed time.Duration) Decision {
 // blocker explains why a variant must keep running. due means that no standby time is left.
 func (s Service) blocker(v Variant, due bool) string {
 	retiresNow := due && v.Stage == Retiring
-	useless := v.Eligible+v.Unlisted == 0 || v.FailureRate >= brokenRate
+	useless := v.Eligible+v.Unlisted == 0 || v.FailureRate >= verdict.BrokenRate
 	switch {
 	case s.Unconfirmed:
 		return AwaitsConfirmation

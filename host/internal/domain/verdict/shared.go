@@ -25,6 +25,8 @@ const (
 	suspectCalls      = 20
 	persistentCalls   = 60
 	persistentSeconds = 60
+	// It is over as soon as the latest endedCalls are normal.
+	endedCalls = 30
 
 	// A pause ignores its first settleSeconds, in which clients still follow the canary's links.
 	// It then needs pauseCalls and pauseSeconds, and ends without a result after maxPauseSeconds.
@@ -150,7 +152,7 @@ func (in *Input) findSharedFault() (fault, bool) {
 		if in.confirmations(f) > 0 {
 			increase /= 2
 		}
-		if f.fixedByCanary() || !p.exceeds(stable, p.usual+increase) {
+		if f.fixedByCanary() || !p.present(stable[max(0, len(stable)-endedCalls):]) || !p.exceeds(stable, p.usual+increase) {
 			continue
 		}
 		working := in.Traffic.WorkingRoutes
@@ -162,10 +164,13 @@ func (in *Input) findSharedFault() (fault, bool) {
 	return fault{}, false
 }
 
+// present reports whether the symptom is noticeably more common than usual.
+func (p probe) present(o Observations) bool { return p.rate(o).Value() > p.usual+sharedMargin/3 }
+
 // throughout reports whether each third of the observations has the symptom, unlike after a burst.
 func (p probe) throughout(o Observations) bool {
 	for third := range slices.Chunk(o, (len(o)+2)/3) {
-		if p.rate(third).Value() <= p.usual+sharedMargin/3 {
+		if !p.present(third) {
 			return false
 		}
 	}

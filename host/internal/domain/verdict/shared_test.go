@@ -76,6 +76,7 @@ func TestSharedFaults(t *testing.T) {
 		"or most of it":        {func(in *Input) { in.Traffic.StableCalls = observe(70, 0, 80) }, false, false},
 		"in the last rollout":  {func(in *Input) { in.FirstStepStarted = now }, false, false},
 		"it has just begun":    {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 20, 0), observe(20, 0, 90)) }, true, false},
+		"it is over":           {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 15, 90), observe(15, 0, 0)) }, false, false},
 		"too many pauses":      {func(in *Input) { in.Pause = &statev1.CanaryPause{Count: maxPauses} }, false, false},
 		"lasting damage": {func(in *Input) {
 			in.observeSharedFault(80, onWorkingRoute)
