@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -80,6 +81,10 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 		c = c.waitingFor("no difference so far: %s must serve %d more requests", in.Plan.Canary, lacking)
 	default:
 		c = c.with(Pass, "%s", a.Coverage)
+	}
+	fixes := in.Traffic.StableRecent.Broken() && in.Traffic.CanaryRecent.Serving(latestCalls)
+	if fixes && c.Waiting && a.Concern == comparison.NoConcern {
+		c.Detail += fmt.Sprintf("; %s is failing, so to skip the wait, run: dona rollout promote %s --all", in.Plan.Stable, in.Plan.Spec.GetService())
 	}
 	return c, true
 }

@@ -277,6 +277,7 @@ func TestCompareRules(t *testing.T) {
 		},
 		"shared fault": {
 			{"outage", "", serving(calls(900, 1000), calls(900, 1000)), Missing, "waiting for the shared outage to end"},
+			{"an untested canary", "", serving(nil, calls(900, 1000)), Missing, "waiting for a request to v2"},
 			{"worse than before", "", sharedFault(nil), Missing, "on v1, against 0% before the rollout; waiting to see whether v2 is the cause"},
 			{"paused", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Active: true}), Missing, "v2 gets no traffic for a moment"},
 			{"it stopped once", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 1}), Missing, "waiting to see"},
@@ -285,6 +286,10 @@ func TestCompareRules(t *testing.T) {
 		"evidence step": {
 			{"enough", "", unchanged, Pass, "no worse than v1"},
 			{"a fix for an outage", "", serving(calls(0, 1000), calls(900, 1000)), Pass, ""},
+			{"gathering during an outage", "", func(in *Input) {
+				compared(300, time.Minute)(in)
+				in.serve(calls(0, 300), calls(300, 300))
+			}, Missing, "run: dona rollout promote web --all"},
 			{"gathering", "", compared(300, time.Minute), Missing, "300 of 700 requests"},
 			{"the wait is over", "", compared(300, 11*time.Minute), Pass, ""},
 			{"short steps", "step_seconds:5", compared(20, time.Minute), Pass, ""},

@@ -51,6 +51,7 @@ var sharedSymptoms = []comparison.Symptom{comparison.Failure, comparison.NotFoun
 func (in *Input) sharedFault(c Check) (Check, bool) {
 	p := in.Plan
 	fault, found := in.findSharedFault()
+	outage := !in.starvesStable() && in.Traffic.sharedOutage()
 	switch {
 	case in.Pause.GetActive():
 		c.Difference = in.Pause.GetSymptom()
@@ -58,7 +59,9 @@ func (in *Input) sharedFault(c Check) (Check, bool) {
 	case found && fault.persists && in.confirmations(fault) >= requiredConfirmations:
 		c.Difference = fault.symptom.String()
 		return c.with(Breach, "%s; that stopped both times that %s got no traffic; %s", in.describe(fault), p.Canary, p.acceptAdvice()), true
-	case !in.starvesStable() && in.Traffic.sharedOutage():
+	case outage && in.Traffic.CanaryRecent.FailureRate() == 0:
+		c = c.with(Missing, "most requests fail on %s; waiting for a request to %s, to rule out a shared outage", p.Stable, p.Canary)
+	case outage:
 		c = c.with(Missing, "most requests fail on both %s and %s; waiting for the shared outage to end", p.Canary, p.Stable)
 	case found:
 		c.Difference = fault.symptom.String()

@@ -16,7 +16,8 @@ func always() bool { return true }
 func (s *simulation) untilPaused() {
 	s.t.Helper()
 	paused := func() bool { return s.latest().Event == rollout.Held && s.latest().NextPercent == 0 }
-	if status := s.replayWhile(15*time.Minute, func() bool { return !paused() }); !paused() {
+	status := s.replayWhile(15*time.Minute, func() bool { return !paused() })
+	if !paused() {
 		s.t.Fatalf("no pause: %s: %s", status.State, status.Reason)
 	}
 }
