@@ -14,7 +14,9 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 		return "no requests were compared with " + stableName
 	}
 	text := fmt.Sprintf("no worse than %s in %d requests", stableName, a.Compared)
-	background := max(meanRate(c.GetAll().GetStable(), Failure), meanRate(c.GetUnidentified().GetStable(), Failure))
+	stable := max(meanRate(c.GetAll().GetStable(), Failure), meanRate(c.GetUnidentified().GetStable(), Failure))
+	canary := max(meanRate(c.GetAll().GetCanary(), Failure), meanRate(c.GetUnidentified().GetCanary(), Failure))
+	background := min(stable, canary) // failures that the canary has repaired hide none of its own
 	missed := detectable(a.Compared, background)
 	if c.GetAll().GetCanary().GetRequests() == 0 {
 		missed = max(missed, 100*unidentifiedMargin)

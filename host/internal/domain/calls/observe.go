@@ -19,7 +19,7 @@ const (
 	// The expired calls are halved when there are more than usualCalls, and more than a minute has.
 	usualCalls = 1000
 
-	maxObservations       = 200
+	maxObservations       = 300 // more than two minutes at the full rate
 	observationsPerSecond = 2
 	// Observations contain client hashes, so they are deleted this long after sampling has ended.
 	observationSeconds = 600

@@ -188,9 +188,9 @@ func (in *Input) confirmations(f fault) uint32 {
 }
 
 // awaitsRecurrence reports whether a symptom stopped in the last pause, and the canary has not
-// served for a full period since.
+// served for two full periods since. One is too short for a symptom that comes in bursts.
 func (in *Input) awaitsRecurrence() bool {
-	_, full := in.sinceChange(in.Traffic.StableCalls).latest(persistentCalls, persistentSeconds)
+	_, full := in.sinceChange(in.Traffic.StableCalls).latest(2*persistentCalls, 2*persistentSeconds)
 	expired := in.Traffic.Second-in.Pause.GetChangedUnix() > int64(observationLifetime.Seconds())
 	return in.Pause.GetConfirmations() > 0 && !full && !expired
 }
@@ -221,7 +221,7 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 		next.ChangedUnix = in.Traffic.Second
 		next.Count++
 		return next, fmt.Sprintf("%s; %s gets no traffic for a moment, to see whether it is the cause", in.describe(f), in.Plan.Canary)
-	case next.Confirmations > 0 && !in.awaitsRecurrence(): // the symptom did not return with the canary
+	case next.Confirmations > 0 && !found && !in.awaitsRecurrence(): // the symptom did not return with the canary
 		next.Confirmations = 0
 		return next, ""
 	}

@@ -127,9 +127,10 @@ func TestEndOfAPause(t *testing.T) {
 }
 
 func TestASymptomThatDoesNotReturnIsForgotten(t *testing.T) {
-	for seconds, want := range map[int64]uint32{30: 1, 70: 0} {
+	for seconds, want := range map[int64]uint32{70: 1, 130: 0} {
 		in := healthy(t, comparison.Gate, "")
 		in.observeSharedFault(0)
+		in.Traffic.StableCalls = observe(seconds, 0, 0)
 		in.Pause = &statev1.CanaryPause{Symptom: "not-found", ChangedUnix: now.Unix() - seconds, Confirmations: 1}
 		if next, _ := in.NextPause(); next.Confirmations != want || in.hasSharedFault() != (want > 0) {
 			t.Errorf("after %d s: got %v", seconds, next)
