@@ -54,7 +54,7 @@ func serveApp(args []string) error {
 func serveSDKClient(args []string) error {
 	address, identityDir, cacheDir := args[0], args[1], args[2]
 	encoding.RegisterCodecV2(skewedCodec{encoding.GetCodecV2(protocodec.Name), args[3]})
-	stderr := logqueue.Stderr(os.Stderr) // the SDK uses whatever logger its application has
+	stderr := logqueue.Stderr(os.Stderr)                                            // the SDK uses whatever logger its application has
 	source, err := svidfile.Open(identityDir, svidfile.Options{AllowExpired: true}) // as in the SDK guide
 	if err != nil {
 		return err
