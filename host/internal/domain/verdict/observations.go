@@ -76,6 +76,7 @@ type probe struct {
 	usual    float64       // its rate
 	median   time.Duration // for the symptom Slow
 	accepted []uint32      // routes on which it is deliberate
+	only     []uint32      // if not empty, the routes on which it counts
 }
 
 // newProbe returns false if the symptom is accepted, or if its usual rate is unknown.
@@ -108,7 +109,8 @@ func (p probe) affects(call *statev1.Observation) bool {
 	if p.symptom == comparison.Slow {
 		has = call.Symptom == 0 && comparison.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
 	}
-	return has && !slices.Contains(p.accepted, call.Route)
+	counts := len(p.only) == 0 || call.Route == 0 || slices.Contains(p.only, call.Route)
+	return has && counts && !slices.Contains(p.accepted, call.Route)
 }
 
 func (p probe) rate(o Observations) tally.Rate {

@@ -122,6 +122,11 @@ func (in *Input) describe(f fault) string {
 // sharedProbe returns false for a symptom that the rollout does not watch.
 func (in *Input) sharedProbe(s comparison.Symptom) (probe, bool) {
 	p, known := newProbe(s, in.Usual, in.Comparison.Accepted)
+	// A canary's links can lead to a missing file. Any other error on a route that never works,
+	// such as a poller's 401, only shows that its share of the traffic has changed.
+	if s != comparison.NotFound {
+		p.only = in.Traffic.WorkingRoutes
+	}
 	if s == comparison.Failure && len(in.Plan.Spec.GetFailureStatuses()) > 0 {
 		return p, false // failures meant something else before the rollout
 	}

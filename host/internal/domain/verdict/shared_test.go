@@ -44,6 +44,12 @@ func oneScanner(call *statev1.Observation) {
 	}
 }
 
+func denied(call *statev1.Observation) {
+	if call.Symptom != 0 {
+		call.Symptom = StoredSymptom(comparison.Denied)
+	}
+}
+
 func oneAddress(call *statev1.Observation)     { call.Client = 99 }
 func onWorkingRoute(call *statev1.Observation) { call.Route = workingRoute }
 func withoutCanary(call *statev1.Observation)  { call.Compared = false }
@@ -77,6 +83,8 @@ func TestSharedFaults(t *testing.T) {
 		"in the last rollout":  {func(in *Input) { in.FirstStepStarted = now }, false, false},
 		"it has just begun":    {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 20, 0), observe(20, 0, 90)) }, true, false},
 		"it is over":           {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 15, 90), observe(15, 0, 0)) }, false, false},
+		"more pollers":         {func(in *Input) { in.observeSharedFault(50, denied) }, false, false},
+		"users are denied":     {func(in *Input) { in.observeSharedFault(50, denied, onWorkingRoute) }, true, true},
 		"too many pauses":      {func(in *Input) { in.Pause = &statev1.CanaryPause{Count: maxPauses} }, false, false},
 		"lasting damage": {func(in *Input) {
 			in.observeSharedFault(80, onWorkingRoute)
