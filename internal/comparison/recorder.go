@@ -180,8 +180,11 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 		}
 	}
 	for _, route := range r.RejectedRoutes {
-		// Scanners request the same paths from both variants.
-		if counts := route.Counts; counts.Route != "" && counts.Canary.Requests > 2*counts.Stable.Requests {
+		// Scanners request the same paths from both variants, but rarely one path this often.
+		counts := route.Counts
+		onCanary := counts.Canary.Requests > 2*counts.Stable.Requests
+		frequent := 50*counts.Stable.Requests > r.All.Counts.Stable.Requests
+		if counts.Route != "" && (onCanary || frequent) {
 			c.RejectedRoutes = append(c.RejectedRoutes, summarize(route))
 		}
 	}

@@ -7566,8 +7566,8 @@ type Comparison struct {
 	Unidentified *ComparedTraffic `protobuf:"bytes,4,opt,name=unidentified,proto3" json:"unidentified,omitempty"`
 	Cold         bool             `protobuf:"varint,5,opt,name=cold,proto3" json:"cold,omitempty"`        // the canary has only just started to serve
 	Accepted     []string         `protobuf:"bytes,6,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not counted, as SYMPTOM or SYMPTOM:ROUTE
-	// Routes that have only had 4xx responses or missing files, mostly on the canary. They are
-	// included in all, and are not tested separately.
+	// Routes that have only had 4xx responses or missing files, mostly on the canary or in over 2% of
+	// stable's requests. They are included in all, and are not tested separately.
 	RejectedRoutes []*ComparedTraffic `protobuf:"bytes,7,rep,name=rejected_routes,json=rejectedRoutes,proto3" json:"rejected_routes,omitempty"`
 	// A visitor's first request after each random assignment, by the variant that the visitor had
 	// before. They show what a change of variant causes, such as a lost session. Each request

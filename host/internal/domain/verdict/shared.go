@@ -29,7 +29,7 @@ const (
 	endedCalls = 30
 
 	// A pause ignores its first settleSeconds, in which clients still follow the canary's links.
-	// It then needs pauseCalls and pauseSeconds, and ends without a result after maxPauseSeconds.
+	// It then needs pauseCalls and pauseSeconds, but lasts for at most maxPauseSeconds.
 	settleSeconds   = 5
 	pauseCalls      = 40
 	pauseSeconds    = 15
@@ -115,8 +115,12 @@ func nounOf(symptom string) string {
 }
 
 func (in *Input) describe(f fault) string {
-	return fmt.Sprintf("both variants have %s, in %s recent requests on %s and %s on %s, against %.0f%% before the rollout",
+	text := fmt.Sprintf("both variants have %s, in %s recent requests on %s and %s on %s, against %.0f%% before the rollout",
 		nounOf(f.symptom.String()), f.canary, in.Plan.Canary, f.stable, in.Plan.Stable, 100*f.usual)
+	if route := in.Comparison.WorstRoutes[f.symptom.String()]; route != "" {
+		text += ", for example " + route
+	}
+	return text
 }
 
 // sharedProbe returns false for a symptom that the rollout does not watch.
@@ -133,11 +137,16 @@ func (in *Input) sharedProbe(s comparison.Symptom) (probe, bool) {
 	return p, known
 }
 
-// sinceChange returns the calls that were compared since the rollout began or the last pause ended.
+// sinceChange returns the calls that were compared since the rollout began or the last pause
+// ended. It returns none if they are all outdated.
 func (in *Input) sinceChange(o Observations) Observations {
-	age := min(in.Now.Sub(in.FirstStepStarted), observationLifetime)
-	since := max(in.Traffic.Second-int64(age.Seconds()), in.Pause.GetChangedUnix())
-	return o.where(func(call *statev1.Observation) bool { return call.Compared && call.Second >= since })
+	began := in.Traffic.Second - int64(in.Now.Sub(in.FirstStepStarted).Seconds())
+	since := max(began, in.Pause.GetChangedUnix())
+	o = o.where(func(call *statev1.Observation) bool { return call.Compared && call.Second >= since })
+	if len(o) > 0 && in.Traffic.Second-o[len(o)-1].Second > int64(observationLifetime.Seconds()) {
+		return nil
+	}
+	return o
 }
 
 func (in *Input) findSharedFault() (fault, bool) {
@@ -246,9 +255,11 @@ func (in *Input) endPause(pause *statev1.CanaryPause) string {
 	overdue := in.Traffic.Second-began > maxPauseSeconds || in.Traffic.Second < began
 	cancelled := !watched || in.Fleet.StableDown
 	switch {
-	case cancelled, !enough && overdue:
-	case !enough:
+	case cancelled:
+	case !enough && !overdue:
 		return ""
+	case len(during) < suspectCalls: // the site is too quiet for another pause to help
+		pause.Count = maxPauses
 	case rates.Stable.Value() > p.usual+sharedMargin/3 && !rates.Worse(0, stoppedZ):
 		pause.Confirmations = 0
 		pause.Unrelated = append(pause.Unrelated, pause.Symptom)

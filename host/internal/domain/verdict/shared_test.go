@@ -85,7 +85,17 @@ func TestSharedFaults(t *testing.T) {
 		"it is over":           {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 15, 90), observe(15, 0, 0)) }, false, false},
 		"more pollers":         {func(in *Input) { in.observeSharedFault(50, denied) }, false, false},
 		"users are denied":     {func(in *Input) { in.observeSharedFault(50, denied, onWorkingRoute) }, true, true},
-		"too many pauses":      {func(in *Input) { in.Pause = &statev1.CanaryPause{Count: maxPauses} }, false, false},
+		"a quiet site": {func(in *Input) {
+			in.FirstStepStarted = now.Add(-time.Hour)
+			for _, call := range in.Traffic.StableCalls {
+				call.Second -= 30 * (now.Unix() - call.Second - 1)
+			}
+		}, true, true},
+		"the traffic has stopped": {func(in *Input) {
+			in.FirstStepStarted = now.Add(-time.Hour)
+			in.Traffic.StableCalls = observe(900, 700, 30)
+		}, false, false},
+		"too many pauses": {func(in *Input) { in.Pause = &statev1.CanaryPause{Count: maxPauses} }, false, false},
 		"lasting damage": {func(in *Input) {
 			in.observeSharedFault(80, onWorkingRoute)
 			in.Pause = unrelated

@@ -1,6 +1,8 @@
 package verdict
 
 import (
+	"slices"
+
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -12,6 +14,8 @@ import (
 type Summary struct {
 	comparison.Assessment
 	Accepted []string `json:"accepted,omitempty"` // differences that are not compared
+	// WorstRoutes names the route on which stable has each symptom most often.
+	WorstRoutes map[string]string `json:"worst_routes,omitempty"`
 	// Unsampled has the failures of both variants if no caller reports samples, and is otherwise nil.
 	Unsampled *tally.Rates `json:"unsampled,omitempty"`
 }
@@ -19,7 +23,7 @@ type Summary struct {
 // Summarize describes a request to the plugin. If the plugin passed it, nothing is suspected.
 func Summarize(req *pluginv1.EvaluateRequest, passed bool) Summary {
 	c := req.GetComparison()
-	s := Summary{Accepted: c.GetAccepted()}
+	s := Summary{Accepted: c.GetAccepted(), WorstRoutes: worstRoutes(c)}
 	if passed {
 		s.Assessment = comparison.Measure(c, req.GetStableVariant())
 	} else {
@@ -30,6 +34,18 @@ func Summarize(req *pluginv1.EvaluateRequest, passed bool) Summary {
 		s.Unsampled = &tally.Rates{Canary: failuresOf(unsampled.GetCanary()), Stable: failuresOf(unsampled.GetStable())}
 	}
 	return s
+}
+
+func worstRoutes(c *donav1.Comparison) map[string]string {
+	routes, most := map[string]string{}, map[string]uint64{}
+	for _, route := range slices.Concat(c.GetRoutes(), c.GetRejectedRoutes()) {
+		for _, count := range route.GetStable().GetSymptoms() {
+			if symptom := count.GetSymptom(); count.GetRequests() > most[symptom] {
+				routes[symptom], most[symptom] = route.GetRoute(), count.GetRequests()
+			}
+		}
+	}
+	return routes
 }
 
 func failuresOf(c *donav1.Cohort) tally.Rate {

@@ -26,7 +26,7 @@ func TestFaultOnBothVariants(t *testing.T) {
 	deadLinks := scenario{release: named("dead links without cookies"), before: time.Minute, rate: 2}
 	t.Run("it is rolled back again, unless it is accepted", func(t *testing.T) {
 		deadLinks.run(t, func(t *testing.T, s *simulation) {
-			const reason = `^both variants have not-found responses, in \d+ of \d+ recent requests on v2 and \d+ of \d+ on v1, against \d% before`
+			const reason = `^both variants have not-found responses, in \d+ of \d+ recent requests on v2 and \d+ of \d+ on v1, against \d% before the rollout, for example GET /registry/`
 			if status := s.expect(time.Hour, rolledBack, reason); status.Difference != "not-found" {
 				t.Errorf("difference %q", status.Difference)
 			}
