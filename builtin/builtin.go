@@ -6,6 +6,7 @@ package builtin
 
 import (
 	"context"
+	"net"
 	"strings"
 
 	execanalysis "github.com/dodona-project/dodona/builtin/analysis/exec"
@@ -13,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/analysis/prometheus"
 	"github.com/dodona-project/dodona/builtin/analysis/sequential"
 	"github.com/dodona-project/dodona/builtin/analysis/webhook"
+	"github.com/dodona-project/dodona/builtin/internal/reach"
 	"github.com/dodona-project/dodona/builtin/internal/samezone"
 	execprobe "github.com/dodona-project/dodona/builtin/probe/exec"
 	"github.com/dodona-project/dodona/builtin/probe/grpc"
@@ -28,6 +30,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/strategy/roundrobin"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/proxycheck"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/plugins"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -70,6 +73,8 @@ func All() []*plugin.Plugin {
 			plugin.Summary("sequential error-rate test that stays valid under continuous monitoring")),
 		plugin.Analysis(comparison.Provider, version, comparison.Evaluate, plugin.Replay(), plugin.OwnVerdict(),
 			plugin.Summary("compares the canary's statuses, response lengths and latency with stable's")),
+		plugin.Analysis(rehearsal.Provider, version, rehearse, plugin.OwnVerdict(),
+			plugin.Summary("requests the same pages from the canary and stable, and compares the responses")),
 		plugin.AnalysisOf(webhook.Name, version, webhook.Analysis{}, plugin.Replay(), plugin.OwnVerdict(),
 			plugin.Summary("measurement or verdict from your own HTTP endpoint")),
 		plugin.AnalysisOf(httpjson.Name, version, httpjson.Analysis{}, plugin.Replay(), plugin.OwnVerdict(), plugin.Preflight(),
@@ -103,6 +108,15 @@ func (prometheusAnalysis) Configure(_ context.Context, c prometheus.Config) erro
 
 func (prometheusAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	return prometheus.Evaluate(ctx, req)
+}
+
+// rehearse connects to endpoints under the address rules of the probes.
+func rehearse(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
+	dialer := reach.Dialer{Policy: reach.Allowing(nil)}
+	transport := rehearsal.NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
+		return dialer.DialUnbounded(ctx, address)
+	})
+	return rehearsal.Evaluate(ctx, transport, req), nil
 }
 
 // proxyProbe adds the settings that are not part of package proxy's API.

@@ -55,6 +55,8 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	case f.concern == NoConcern:
 		reply.Detail = describeCoverage(c, a, req.GetStableVariant())
 		basis = &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
+	case f.kind == differingPairs:
+		reply.Detail, basis = f.describePairs(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAll()
 	case f.kind == afterMoves:
 		reply.Detail, basis = f.describeMoves(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAfterStable()
 	default:
@@ -91,6 +93,9 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	a, f := Measure(c, stableName), worstFinding(c)
 	if f.concern != NoConcern {
 		f.located = f.locate(c)
+	}
+	if paired := worstPairs(c); paired.concern > f.concern {
+		f = paired
 	}
 	if f.concern != Proven && stepPercent == 100 {
 		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {

@@ -63,6 +63,7 @@ type finding struct {
 	// The rates that were compared, in which every client has the same weight.
 	canaryRate, stableRate float64
 
+	pairs   *donav1.RouteOpinions   // of differingPairs
 	located *donav1.ComparedTraffic // where the fault lies, if not in traffic; see locate
 }
 
@@ -73,6 +74,7 @@ const (
 	higherRate findingKind = iota
 	higherMedian
 	fewNormalResponses
+	differingPairs
 	afterMoves // the traffic's Canary is the visitors who changed variant, and Stable the others
 )
 
@@ -201,6 +203,9 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding
 // again after a new draw.
 func (f finding) recurs() bool {
 	affected := find(f.subject().GetCanary(), f.symptom)
+	if f.kind == differingPairs { // each pair has its own control
+		return false
+	}
 	return f.kind == afterMoves || affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
 }
 

@@ -167,7 +167,7 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 	if r.Final != nil {
 		return r.Final
 	}
-	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted}
+	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted, SecondOpinions: r.SecondOpinions}
 	if requestsOf(r.Unidentified.Counts) > 0 {
 		c.Unidentified = summarize(r.Unidentified)
 	}

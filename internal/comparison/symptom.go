@@ -91,12 +91,20 @@ func difference(s Symptom, route string) string {
 // release, because the previous version does not suit the migrated data.
 const Migration = "migration"
 
+// Only a rehearsal finds these differences.
+const (
+	LostMediaType = "media-type"
+	LostAsset     = "asset"
+	LostCORS      = "cors"
+)
+
 // CheckDifference validates SYMPTOM or SYMPTOM:ROUTE.
 func CheckDifference(text string) error {
 	var names []string
 	for s := range None {
 		names = append(names, s.String())
 	}
+	names = append(names, LostMediaType, LostAsset, LostCORS)
 	name, route, hasRoute := strings.Cut(text, ":")
 	if !slices.Contains(names, name) {
 		return fmt.Errorf("must be SYMPTOM or SYMPTOM:ROUTE, with one of the symptoms %s", strings.Join(names, ", "))

@@ -82,6 +82,8 @@ type Measurement struct {
 	Invalid      bool // the backend rejected the query or its credentials
 	PrivateState bool // State contains a secret and must not be stored
 
+	Differences []string // that a BREACH names; at most 16, of at most 256 bytes each
+
 	// Which plugin measured.
 	Plugin  string
 	Version string
@@ -113,6 +115,7 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
 		CanaryAddresses: req.GetCanaryAddresses(), StableAddresses: req.GetStableAddresses(), StepDuration: req.GetStepDuration(),
 		Comparison: req.GetComparison(), ReplayUntil: req.GetReplayUntil(), DryRun: req.GetDryRun(),
+		Rehearsal: req.GetRehearsal(),
 	}
 	var reply *pluginv1.EvaluateReply
 	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -141,6 +144,9 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		f.host.Failed(id, m.Detail)
 	}
 	m.PrivateState = !bytes.Equal(m.State, who.RedactBytes(m.State))
+	if m.Verdict == breach {
+		m.Differences = differencesOf(reply, who.Redact)
+	}
 	m.Plugin, m.Version, m.Digest = who.Name, who.Version, who.Digest
 	return m, nil
 }

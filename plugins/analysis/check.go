@@ -143,3 +143,15 @@ func join(why, detail string) string {
 	}
 	return line.Of(why+": "+detail, MaxDetail)
 }
+
+// differencesOf drops the names that are beyond the limits, or that contain a secret.
+func differencesOf(r *pluginv1.EvaluateReply, redact func(string) string) (names []string) {
+	const maxNames, maxNameLen = 16, 256
+	for _, name := range r.GetDifferences() {
+		valid := len(name) <= maxNameLen && line.Is(name) && redact(name) == name
+		if valid && len(names) < maxNames {
+			names = append(names, name)
+		}
+	}
+	return names
+}

@@ -76,7 +76,7 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	}
 	ctx, cancel := fetch.WithTimeout(ctx, q)
 	defer cancel()
-	cmd.Comparison = evidence.Comparison(req)
+	cmd.Files = map[string]map[string]any{"comparison": evidence.Comparison(req), "rehearsal": evidence.Rehearsal(req)}
 	result, err := cmd.Run(ctx, values)
 	if err != nil {
 		return fetch.Missing(&fetch.Failure{Text: err.Error()}, nil)

@@ -24,6 +24,7 @@ type (
 		Stable  windowJSON `json:"stable"`
 
 		Comparison  map[string]any `json:"comparison,omitempty"` // only with the compare gate, and since the first step
+		Rehearsal   map[string]any `json:"rehearsal,omitempty"`  // only if the rollout rehearses
 		DryRun      bool           `json:"dry_run,omitempty"`
 		ReplayUntil string         `json:"replay_until,omitempty"` // RFC 3339
 	}
@@ -68,6 +69,7 @@ func body(req *pluginv1.EvaluateRequest) ([]byte, error) {
 	}
 	b.Canary.Addresses, b.Stable.Addresses = req.GetCanaryAddresses(), req.GetStableAddresses()
 	b.Comparison, b.DryRun = evidence.Comparison(req), req.GetDryRun()
+	b.Rehearsal = evidence.Rehearsal(req)
 	if at := req.GetReplayUntil(); at != nil {
 		b.ReplayUntil = at.AsTime().Format(time.RFC3339Nano)
 	}

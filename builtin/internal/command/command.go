@@ -55,8 +55,9 @@ type Command struct {
 	external.Command
 	dir *external.Dir
 
-	// Comparison, unless it is nil, is passed as the JSON file DONA_CHECK_COMPARISON_FILE.
-	Comparison map[string]any
+	// Files has the content of JSON files, by name. DONA_CHECK_<NAME>_FILE has the path of each
+	// that is not nil.
+	Files map[string]map[string]any
 }
 
 // Find reads an installed command.
@@ -189,7 +190,7 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 		return Result{}, err
 	}
 	defer func() { _ = os.RemoveAll(private) }()
-	if err := c.writeComparison(private, env); err != nil {
+	if err := c.writeFiles(private, env); err != nil {
 		return Result{}, err
 	}
 	program, sealed, err := c.dir.OpenCommand(c.Command, private)
@@ -230,17 +231,22 @@ func needsRealPath(program io.ReaderAt) bool {
 }
 
 // writeComparison uses a file because the comparison can exceed the size limit of a variable.
-func (c Command) writeComparison(dir string, env map[string]string) error {
-	if c.Comparison == nil {
-		return nil
+func (c Command) writeFiles(dir string, env map[string]string) error {
+	for name, document := range c.Files {
+		if document == nil {
+			continue
+		}
+		content, err := json.Marshal(document)
+		if err != nil {
+			return err
+		}
+		path := filepath.Join(dir, ".dona-"+name+".json")
+		env["DONA_CHECK_"+strings.ToUpper(name)+"_FILE"] = path
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			return err
+		}
 	}
-	content, err := json.Marshal(c.Comparison)
-	if err != nil {
-		return err
-	}
-	path := filepath.Join(dir, ".dona-comparison.json")
-	env["DONA_CHECK_COMPARISON_FILE"] = path
-	return os.WriteFile(path, content, 0o600)
+	return nil
 }
 
 func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {

@@ -1,5 +1,5 @@
-// Package evidence converts the evidence of the compare gate to the JSON that the webhook and
-// exec analysis plugins pass to a user's endpoint or script.
+// Package evidence converts the input of the compare gate and the rehearsal to the JSON that the
+// webhook and exec analysis plugins pass to a user's endpoint or script.
 package evidence
 
 import (
@@ -16,6 +16,14 @@ func Comparison(req *pluginv1.EvaluateRequest) map[string]any {
 		return nil
 	}
 	return object(req.GetComparison().ProtoReflect())
+}
+
+// Rehearsal is Comparison for the pages that a check may request.
+func Rehearsal(req *pluginv1.EvaluateRequest) map[string]any {
+	if req.GetRehearsal() == nil {
+		return nil
+	}
+	return object(req.GetRehearsal().ProtoReflect())
 }
 
 func object(m protoreflect.Message) map[string]any {

@@ -46,6 +46,15 @@ func SplitAddress(address string) (host string, port uint16, err error) {
 // not all allowed is refused; of those that are, MaxAddresses are tried in turn, each
 // with its share of the time. What is read from the connection is bounded.
 func (d Dialer) Dial(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := d.DialUnbounded(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	return Bound(conn), nil
+}
+
+// DialUnbounded is Dial for a caller that limits its own reads.
+func (d Dialer) DialUnbounded(ctx context.Context, address string) (net.Conn, error) {
 	host, port, err := SplitAddress(address)
 	if err != nil {
 		return nil, err
@@ -58,7 +67,7 @@ func (d Dialer) Dial(ctx context.Context, address string) (net.Conn, error) {
 	for i, a := range addresses {
 		var conn net.Conn
 		if conn, err = d.try(ctx, netip.AddrPortFrom(a, port), len(addresses)-i); err == nil {
-			return Bound(conn), nil
+			return conn, nil
 		}
 		if ctx.Err() != nil {
 			break

@@ -588,7 +588,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type AnalysisQuery_When int32
@@ -637,7 +637,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -714,7 +714,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39, 0}
 }
 
 type RolloutStatus_State int32
@@ -781,7 +781,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -833,7 +833,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type Deployment_State int32
@@ -891,7 +891,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type EndpointHealth_State int32
@@ -943,7 +943,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59, 0}
 }
 
 type Empty struct {
@@ -1011,7 +1011,11 @@ type EndpointHeartbeat struct {
 	// Turns on automatic rollouts if this registration creates the service.
 	AutoRollout bool `protobuf:"varint,17,opt,name=auto_rollout,json=autoRollout,proto3" json:"auto_rollout,omitempty"`
 	// A host has accepted this registration before, so a store without its variant is outdated.
-	Reconnected   bool `protobuf:"varint,18,opt,name=reconnected,proto3" json:"reconnected,omitempty"`
+	Reconnected bool `protobuf:"varint,18,opt,name=reconnected,proto3" json:"reconnected,omitempty"`
+	// Turns on StartRolloutRequest.rehearse in the service's template, unless that sets it already.
+	Rehearse bool `protobuf:"varint,19,opt,name=rehearse,proto3" json:"rehearse,omitempty"`
+	// With rehearse: the site's public URL. A rehearsal requests it, and the listed paths from its host.
+	RehearseUrl   string `protobuf:"bytes,20,opt,name=rehearse_url,json=rehearseUrl,proto3" json:"rehearse_url,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1170,6 +1174,20 @@ func (x *EndpointHeartbeat) GetReconnected() bool {
 		return x.Reconnected
 	}
 	return false
+}
+
+func (x *EndpointHeartbeat) GetRehearse() bool {
+	if x != nil {
+		return x.Rehearse
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetRehearseUrl() string {
+	if x != nil {
+		return x.RehearseUrl
+	}
+	return ""
 }
 
 type GetDrainStatusRequest struct {
@@ -1473,8 +1491,11 @@ type ConfigSnapshot struct {
 	// ServicePolicy.upstream_timeout_ms. Outside checksum format 1, and safe to ignore. In a frame
 	// of any form it replaces the client's current value.
 	UpstreamTimeoutMs uint32 `protobuf:"varint,17,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
+	// current value; absent = the service does not rehearse.
+	Rehearsal     *RehearsalSettings `protobuf:"bytes,18,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConfigSnapshot) Reset() {
@@ -1624,6 +1645,13 @@ func (x *ConfigSnapshot) GetUpstreamTimeoutMs() uint32 {
 		return x.UpstreamTimeoutMs
 	}
 	return 0
+}
+
+func (x *ConfigSnapshot) GetRehearsal() *RehearsalSettings {
+	if x != nil {
+		return x.Rehearsal
+	}
+	return nil
 }
 
 // The variants and endpoints that may serve a request that has no eligible endpoint.
@@ -2944,6 +2972,7 @@ type StatsBatch struct {
 	AcceptsDelay    bool               `protobuf:"varint,12,opt,name=accepts_delay,json=acceptsDelay,proto3" json:"accepts_delay,omitempty"` // the caller follows ReportAck.delay_ms
 	Delayed         bool               `protobuf:"varint,13,opt,name=delayed,proto3" json:"delayed,omitempty"`                               // the batch has only items that were held back for that reason
 	SentUnixMs      int64              `protobuf:"varint,14,opt,name=sent_unix_ms,json=sentUnixMs,proto3" json:"sent_unix_ms,omitempty"`     // the caller's clock when it sent this attempt; 0 = unknown
+	Rehearsals      []*RehearsalReport `protobuf:"bytes,15,rep,name=rehearsals,proto3" json:"rehearsals,omitempty"`                          // at most one for each service
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3076,6 +3105,317 @@ func (x *StatsBatch) GetSentUnixMs() int64 {
 	return 0
 }
 
+func (x *StatsBatch) GetRehearsals() []*RehearsalReport {
+	if x != nil {
+		return x.Rehearsals
+	}
+	return nil
+}
+
+// Asks proxies to report the pages that visitors use, and to get second opinions.
+type RehearsalSettings struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Exclude []string               `protobuf:"bytes,1,rep,name=exclude,proto3" json:"exclude,omitempty"` // path prefixes that are never reported or repeated
+	// Set during a rollout with the compare gate: if the canary's response to a safe request has a
+	// symptom, send the request once to stable.
+	CanaryVariant string   `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
+	StableVariant string   `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
+	Accepted      []string `protobuf:"bytes,4,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not repeated, as SYMPTOM or SYMPTOM:ROUTE
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RehearsalSettings) Reset() {
+	*x = RehearsalSettings{}
+	mi := &file_dona_v1_control_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RehearsalSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RehearsalSettings) ProtoMessage() {}
+
+func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
+func (*RehearsalSettings) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RehearsalSettings) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *RehearsalSettings) GetCanaryVariant() string {
+	if x != nil {
+		return x.CanaryVariant
+	}
+	return ""
+}
+
+func (x *RehearsalSettings) GetStableVariant() string {
+	if x != nil {
+		return x.StableVariant
+	}
+	return ""
+}
+
+func (x *RehearsalSettings) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
+}
+
+// What a proxy has seen of a service with RehearsalSettings. An invalid item is ignored.
+type RehearsalReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Pages         []*Page                `protobuf:"bytes,2,rep,name=pages,proto3" json:"pages,omitempty"`                                       // at most 64
+	Opinions      []*RouteOpinions       `protobuf:"bytes,3,rep,name=opinions,proto3" json:"opinions,omitempty"`                                 // at most 64
+	CanaryVariant string                 `protobuf:"bytes,4,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`  // of the opinions
+	ConfigVersion uint64                 `protobuf:"varint,5,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // of the oldest opinion
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RehearsalReport) Reset() {
+	*x = RehearsalReport{}
+	mi := &file_dona_v1_control_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RehearsalReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RehearsalReport) ProtoMessage() {}
+
+func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
+func (*RehearsalReport) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RehearsalReport) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *RehearsalReport) GetPages() []*Page {
+	if x != nil {
+		return x.Pages
+	}
+	return nil
+}
+
+func (x *RehearsalReport) GetOpinions() []*RouteOpinions {
+	if x != nil {
+		return x.Opinions
+	}
+	return nil
+}
+
+func (x *RehearsalReport) GetCanaryVariant() string {
+	if x != nil {
+		return x.CanaryVariant
+	}
+	return ""
+}
+
+func (x *RehearsalReport) GetConfigVersion() uint64 {
+	if x != nil {
+		return x.ConfigVersion
+	}
+	return 0
+}
+
+// A URL that a rehearsal requests with GET.
+type Page struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As visitors request it, such as https://example.com/pricing. It is only a path if the site's
+	// name is unknown, and has a query only if the user listed it with one.
+	Url           string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
+	MediaType     string `protobuf:"bytes,2,opt,name=media_type,json=mediaType,proto3" json:"media_type,omitempty"`    // of stable's response; empty = unknown
+	CorsOrigin    string `protobuf:"bytes,3,opt,name=cors_origin,json=corsOrigin,proto3" json:"cors_origin,omitempty"` // an Origin that stable allowed; empty = none
+	Visits        uint64 `protobuf:"varint,4,opt,name=visits,proto3" json:"visits,omitempty"`                          // in a report, since the previous one; otherwise halved every week
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Page) Reset() {
+	*x = Page{}
+	mi := &file_dona_v1_control_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Page) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Page) ProtoMessage() {}
+
+func (x *Page) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Page.ProtoReflect.Descriptor instead.
+func (*Page) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Page) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *Page) GetMediaType() string {
+	if x != nil {
+		return x.MediaType
+	}
+	return ""
+}
+
+func (x *Page) GetCorsOrigin() string {
+	if x != nil {
+		return x.CorsOrigin
+	}
+	return ""
+}
+
+func (x *Page) GetVisits() uint64 {
+	if x != nil {
+		return x.Visits
+	}
+	return 0
+}
+
+// The canary's responses to the safe requests of one route, and stable's to their copies.
+type RouteOpinions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Route         string                 `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"`                                    // such as "GET /orders/*"; empty for the whole service
+	Normal        uint64                 `protobuf:"varint,2,opt,name=normal,proto3" json:"normal,omitempty"`                                 // the canary succeeded, so no copy was sent
+	Differed      uint64                 `protobuf:"varint,3,opt,name=differed,proto3" json:"differed,omitempty"`                             // the canary had a symptom, and stable succeeded
+	Agreed        uint64                 `protobuf:"varint,4,opt,name=agreed,proto3" json:"agreed,omitempty"`                                 // stable did not succeed either
+	StableFailed  uint64                 `protobuf:"varint,5,opt,name=stable_failed,json=stableFailed,proto3" json:"stable_failed,omitempty"` // of those, stable gave a 5xx status or no response
+	Code          string                 `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                      // the canary's status in the latest pair that differed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteOpinions) Reset() {
+	*x = RouteOpinions{}
+	mi := &file_dona_v1_control_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteOpinions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteOpinions) ProtoMessage() {}
+
+func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
+func (*RouteOpinions) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *RouteOpinions) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *RouteOpinions) GetNormal() uint64 {
+	if x != nil {
+		return x.Normal
+	}
+	return 0
+}
+
+func (x *RouteOpinions) GetDiffered() uint64 {
+	if x != nil {
+		return x.Differed
+	}
+	return 0
+}
+
+func (x *RouteOpinions) GetAgreed() uint64 {
+	if x != nil {
+		return x.Agreed
+	}
+	return 0
+}
+
+func (x *RouteOpinions) GetStableFailed() uint64 {
+	if x != nil {
+		return x.StableFailed
+	}
+	return 0
+}
+
+func (x *RouteOpinions) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
 // What a caller found out about a service without making a call. Best effort.
 type RoutingProblems struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -3088,7 +3428,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3440,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3453,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -3149,7 +3489,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3501,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3514,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FlagUse) GetService() string {
@@ -3211,7 +3551,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3223,7 +3563,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3236,7 +3576,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -3301,7 +3641,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3313,7 +3653,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3326,7 +3666,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -3465,7 +3805,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3817,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3830,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -3568,7 +3908,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3580,7 +3920,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3593,7 +3933,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -3678,7 +4018,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +4030,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +4043,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -3752,7 +4092,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3764,7 +4104,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3777,7 +4117,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -3855,14 +4195,20 @@ type StartRolloutRequest struct {
 	EvidenceWaitSeconds uint32 `protobuf:"varint,30,opt,name=evidence_wait_seconds,json=evidenceWaitSeconds,proto3" json:"evidence_wait_seconds,omitempty"`
 	// Set only by the host, for a rolling update: the largest share in basis points. The first step
 	// that reaches it is the last one.
-	ShareLimit    uint32 `protobuf:"varint,31,opt,name=share_limit,json=shareLimit,proto3" json:"share_limit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ShareLimit uint32 `protobuf:"varint,31,opt,name=share_limit,json=shareLimit,proto3" json:"share_limit,omitempty"`
+	// Allows Dodona to send its own safe GET requests. The host adds the check "built-in rehearsal",
+	// and with the compare gate, proxies get second opinions and a quiet service can be promoted.
+	// In a template, false also overrides EndpointHeartbeat.rehearse.
+	Rehearse        *bool    `protobuf:"varint,32,opt,name=rehearse,proto3,oneof" json:"rehearse,omitempty"`
+	RehearsePaths   []string `protobuf:"bytes,33,rep,name=rehearse_paths,json=rehearsePaths,proto3" json:"rehearse_paths,omitempty"`       // at most 32 paths or URLs to request, besides the remembered pages
+	RehearseExclude []string `protobuf:"bytes,34,rep,name=rehearse_exclude,json=rehearseExclude,proto3" json:"rehearse_exclude,omitempty"` // at most 32 path prefixes that are never requested or repeated
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +4220,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +4233,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -4107,6 +4453,27 @@ func (x *StartRolloutRequest) GetShareLimit() uint32 {
 	return 0
 }
 
+func (x *StartRolloutRequest) GetRehearse() bool {
+	if x != nil && x.Rehearse != nil {
+		return *x.Rehearse
+	}
+	return false
+}
+
+func (x *StartRolloutRequest) GetRehearsePaths() []string {
+	if x != nil {
+		return x.RehearsePaths
+	}
+	return nil
+}
+
+func (x *StartRolloutRequest) GetRehearseExclude() []string {
+	if x != nil {
+		return x.RehearseExclude
+	}
+	return nil
+}
+
 type RolloutStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BasisPoints   uint32                 `protobuf:"varint,1,opt,name=basis_points,json=basisPoints,proto3" json:"basis_points,omitempty"` // canary share in 0.01%; strictly increasing, the first may be 0, the last is 10,000
@@ -4118,7 +4485,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4497,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4510,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -4194,7 +4561,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4206,7 +4573,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4219,7 +4586,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -4354,7 +4721,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4733,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4379,7 +4746,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -4444,7 +4811,7 @@ type RolloutStatus struct {
 	CanaryFlags        []string               `protobuf:"bytes,23,rep,name=canary_flags,json=canaryFlags,proto3" json:"canary_flags,omitempty"`                         // after an abort: flags that still route to the canary
 	Automatic          bool                   `protobuf:"varint,24,opt,name=automatic,proto3" json:"automatic,omitempty"`                                               // the host started it when the canary registered
 	SecondsLeft        uint32                 `protobuf:"varint,25,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`                        // compare gate: estimated time until the promotion; 0 = unknown
-	Difference         string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                                              // compare gate: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
+	Difference         string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                                              // compare gate or rehearsal: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
 	TrafficBasisPoints uint32                 `protobuf:"varint,27,opt,name=traffic_basis_points,json=trafficBasisPoints,proto3" json:"traffic_basis_points,omitempty"` // rolling update: the canary's share, estimated from the numbers of pods and joined proxies
 	Warnings           []string               `protobuf:"bytes,28,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // settings that weaken this rollout or harm its users
 	unknownFields      protoimpl.UnknownFields
@@ -4453,7 +4820,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4465,7 +4832,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4478,7 +4845,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -4697,7 +5064,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4709,7 +5076,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +5089,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -4826,7 +5193,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4838,7 +5205,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4851,7 +5218,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -4930,7 +5297,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4942,7 +5309,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +5322,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -5008,7 +5375,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5020,7 +5387,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5033,7 +5400,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Artifact) GetService() string {
@@ -5097,7 +5464,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5476,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5489,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -5168,7 +5535,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5180,7 +5547,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5193,7 +5560,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Release) GetService() string {
@@ -5265,7 +5632,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5277,7 +5644,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5290,7 +5657,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -5366,7 +5733,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5378,7 +5745,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5391,7 +5758,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Deployment) GetId() string {
@@ -5470,7 +5837,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5482,7 +5849,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5495,7 +5862,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -5545,7 +5912,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5557,7 +5924,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5570,7 +5937,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -5623,7 +5990,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5635,7 +6002,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5648,7 +6015,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -5751,7 +6118,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +6130,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +6143,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -5813,7 +6180,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5825,7 +6192,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5838,7 +6205,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -5983,7 +6350,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6362,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6375,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -6075,7 +6442,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6087,7 +6454,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6100,7 +6467,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -6160,7 +6527,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6172,7 +6539,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6185,7 +6552,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -6249,7 +6616,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6261,7 +6628,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6274,7 +6641,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -6317,7 +6684,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6329,7 +6696,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6342,7 +6709,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -6384,7 +6751,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6396,7 +6763,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6409,7 +6776,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -6500,7 +6867,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6879,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +6892,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -6611,7 +6978,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6623,7 +6990,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6636,7 +7003,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -6687,7 +7054,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6699,7 +7066,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6712,7 +7079,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -6762,7 +7129,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6774,7 +7141,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6787,7 +7154,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Ingress) GetService() string {
@@ -6828,7 +7195,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6840,7 +7207,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6853,7 +7220,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -6879,7 +7246,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6891,7 +7258,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6904,7 +7271,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -6925,7 +7292,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6937,7 +7304,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6950,7 +7317,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SharedService) GetService() string {
@@ -6983,7 +7350,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7362,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7375,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -7027,7 +7394,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7039,7 +7406,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7419,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -7071,7 +7438,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7450,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7463,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -7115,7 +7482,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7127,7 +7494,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7140,7 +7507,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -7160,7 +7527,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7172,7 +7539,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7185,7 +7552,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -7212,7 +7579,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7591,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7604,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -7264,7 +7631,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7276,7 +7643,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7289,7 +7656,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -7314,7 +7681,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7693,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7706,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 type ListServicesReply struct {
@@ -7351,7 +7718,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7363,7 +7730,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7376,7 +7743,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -7401,7 +7768,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7780,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7793,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -7491,7 +7858,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7503,7 +7870,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7516,7 +7883,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -7572,15 +7939,18 @@ type Comparison struct {
 	// A visitor's first request after each random assignment, by the variant that the visitor had
 	// before. They show what a change of variant causes, such as a lost session. Each request
 	// counts as a client, and a period's basis_points is the chance of being assigned the canary.
-	AfterStable   *ComparedTraffic `protobuf:"bytes,8,opt,name=after_stable,json=afterStable,proto3" json:"after_stable,omitempty"`
-	AfterCanary   *ComparedTraffic `protobuf:"bytes,9,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AfterStable *ComparedTraffic `protobuf:"bytes,8,opt,name=after_stable,json=afterStable,proto3" json:"after_stable,omitempty"`
+	AfterCanary *ComparedTraffic `protobuf:"bytes,9,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
+	// With StartRolloutRequest.rehearse: first the whole service, and then up to 32 routes on which
+	// pairs differed and the canary has never succeeded.
+	SecondOpinions []*RouteOpinions `protobuf:"bytes,10,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7592,7 +7962,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7605,7 +7975,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -7671,6 +8041,13 @@ func (x *Comparison) GetAfterCanary() *ComparedTraffic {
 	return nil
 }
 
+func (x *Comparison) GetSecondOpinions() []*RouteOpinions {
+	if x != nil {
+		return x.SecondOpinions
+	}
+	return nil
+}
+
 // The calls of one route, or of the whole service.
 type ComparedTraffic struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -7686,7 +8063,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7698,7 +8075,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7711,7 +8088,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -7755,7 +8132,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7767,7 +8144,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7780,7 +8157,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -7831,7 +8208,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7843,7 +8220,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7856,7 +8233,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -7928,7 +8305,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7940,7 +8317,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7953,7 +8330,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -8027,7 +8404,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8039,7 +8416,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8052,7 +8429,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -8151,7 +8528,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xf3\x04\n" +
+	"\x05Empty\"\xb2\x05\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -8174,7 +8551,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"release_id\x18\x10 \x01(\tR\treleaseId\x12!\n" +
 	"\fauto_rollout\x18\x11 \x01(\bR\vautoRollout\x12 \n" +
-	"\vreconnected\x18\x12 \x01(\bR\vreconnected\x1a9\n" +
+	"\vreconnected\x18\x12 \x01(\bR\vreconnected\x12\x1a\n" +
+	"\brehearse\x18\x13 \x01(\bR\brehearse\x12!\n" +
+	"\frehearse_url\x18\x14 \x01(\tR\vrehearseUrl\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"R\n" +
@@ -8200,7 +8579,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\faccept_delta\x18\x05 \x01(\bR\vacceptDelta\x12%\n" +
 	"\x0ecaller_service\x18\x06 \x01(\tR\rcallerService\x12#\n" +
 	"\rcaller_region\x18\a \x01(\tR\fcallerRegion\x12#\n" +
-	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xb9\a\n" +
+	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xf3\a\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -8221,7 +8600,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"lastResort\x12\x1d\n" +
 	"\n" +
 	"cookie_key\x18\x10 \x01(\fR\tcookieKey\x12.\n" +
-	"\x13upstream_timeout_ms\x18\x11 \x01(\rR\x11upstreamTimeoutMs\"O\n" +
+	"\x13upstream_timeout_ms\x18\x11 \x01(\rR\x11upstreamTimeoutMs\x128\n" +
+	"\trehearsal\x18\x12 \x01(\v2\x1a.dona.v1.RehearsalSettingsR\trehearsal\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -8387,7 +8767,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vserver_only\x18\x03 \x01(\bR\n" +
-	"serverOnly\"\xd7\x04\n" +
+	"serverOnly\"\x91\x05\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -8407,7 +8787,35 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\raccepts_delay\x18\f \x01(\bR\facceptsDelay\x12\x18\n" +
 	"\adelayed\x18\r \x01(\bR\adelayed\x12 \n" +
 	"\fsent_unix_ms\x18\x0e \x01(\x03R\n" +
-	"sentUnixMs\"v\n" +
+	"sentUnixMs\x128\n" +
+	"\n" +
+	"rehearsals\x18\x0f \x03(\v2\x18.dona.v1.RehearsalReportR\n" +
+	"rehearsals\"\x97\x01\n" +
+	"\x11RehearsalSettings\x12\x18\n" +
+	"\aexclude\x18\x01 \x03(\tR\aexclude\x12%\n" +
+	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
+	"\x0estable_variant\x18\x03 \x01(\tR\rstableVariant\x12\x1a\n" +
+	"\baccepted\x18\x04 \x03(\tR\baccepted\"\xd2\x01\n" +
+	"\x0fRehearsalReport\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12#\n" +
+	"\x05pages\x18\x02 \x03(\v2\r.dona.v1.PageR\x05pages\x122\n" +
+	"\bopinions\x18\x03 \x03(\v2\x16.dona.v1.RouteOpinionsR\bopinions\x12%\n" +
+	"\x0ecanary_variant\x18\x04 \x01(\tR\rcanaryVariant\x12%\n" +
+	"\x0econfig_version\x18\x05 \x01(\x04R\rconfigVersion\"p\n" +
+	"\x04Page\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1d\n" +
+	"\n" +
+	"media_type\x18\x02 \x01(\tR\tmediaType\x12\x1f\n" +
+	"\vcors_origin\x18\x03 \x01(\tR\n" +
+	"corsOrigin\x12\x16\n" +
+	"\x06visits\x18\x04 \x01(\x04R\x06visits\"\xaa\x01\n" +
+	"\rRouteOpinions\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\tR\x05route\x12\x16\n" +
+	"\x06normal\x18\x02 \x01(\x04R\x06normal\x12\x1a\n" +
+	"\bdiffered\x18\x03 \x01(\x04R\bdiffered\x12\x16\n" +
+	"\x06agreed\x18\x04 \x01(\x04R\x06agreed\x12#\n" +
+	"\rstable_failed\x18\x05 \x01(\x04R\fstableFailed\x12\x12\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\"v\n" +
 	"\x0fRoutingProblems\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
 	"\n" +
@@ -8488,8 +8896,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x93\n" +
-	"\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x93\v\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -8525,10 +8932,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fstandby_seconds\x18\x1d \x01(\rH\x02R\x0estandbySeconds\x88\x01\x01\x122\n" +
 	"\x15evidence_wait_seconds\x18\x1e \x01(\rR\x13evidenceWaitSeconds\x12\x1f\n" +
 	"\vshare_limit\x18\x1f \x01(\rR\n" +
-	"shareLimitB\x0e\n" +
+	"shareLimit\x12\x1f\n" +
+	"\brehearse\x18  \x01(\bH\x03R\brehearse\x88\x01\x01\x12%\n" +
+	"\x0erehearse_paths\x18! \x03(\tR\rrehearsePaths\x12)\n" +
+	"\x10rehearse_exclude\x18\" \x03(\tR\x0frehearseExcludeB\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
-	"\x10_standby_seconds\"f\n" +
+	"\x10_standby_secondsB\v\n" +
+	"\t_rehearse\"f\n" +
 	"\vRolloutStep\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1a\n" +
@@ -8911,7 +9322,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\xc7\x03\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x88\x04\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -8922,7 +9333,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\baccepted\x18\x06 \x03(\tR\baccepted\x12A\n" +
 	"\x0frejected_routes\x18\a \x03(\v2\x18.dona.v1.ComparedTrafficR\x0erejectedRoutes\x12;\n" +
 	"\fafter_stable\x18\b \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterStable\x12;\n" +
-	"\fafter_canary\x18\t \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterCanary\"\xac\x01\n" +
+	"\fafter_canary\x18\t \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterCanary\x12?\n" +
+	"\x0fsecond_opinions\x18\n" +
+	" \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\"\xac\x01\n" +
 	"\x0fComparedTraffic\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12'\n" +
 	"\x06canary\x18\x02 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
@@ -9027,7 +9440,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -9068,223 +9481,232 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*SetFlagRequest)(nil),               // 36: dona.v1.SetFlagRequest
 	(*FlagInfo)(nil),                     // 37: dona.v1.FlagInfo
 	(*StatsBatch)(nil),                   // 38: dona.v1.StatsBatch
-	(*RoutingProblems)(nil),              // 39: dona.v1.RoutingProblems
-	(*FlagUse)(nil),                      // 40: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 41: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 42: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 43: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 44: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 45: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 46: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 47: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 48: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 49: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 50: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 51: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 52: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 53: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 54: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 55: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 56: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 57: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 58: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 59: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 60: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 61: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 62: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 63: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 64: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 65: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 66: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 67: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 68: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 69: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 70: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 71: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 72: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 73: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 74: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 75: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 76: dona.v1.IngressRules
-	(*SharedService)(nil),                // 77: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 78: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 79: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 80: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 81: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 82: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 83: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 84: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 85: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 86: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 87: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 88: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 89: dona.v1.Comparison
-	(*ComparedTraffic)(nil),              // 90: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 91: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 92: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 93: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 94: dona.v1.CallSample
-	nil,                                  // 95: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 96: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 97: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 98: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 99: dona.v1.Release.ConfigEntry
-	nil,                                  // 100: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 101: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 102: google.protobuf.Struct
+	(*RehearsalSettings)(nil),            // 39: dona.v1.RehearsalSettings
+	(*RehearsalReport)(nil),              // 40: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 41: dona.v1.Page
+	(*RouteOpinions)(nil),                // 42: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 43: dona.v1.RoutingProblems
+	(*FlagUse)(nil),                      // 44: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 45: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 46: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 47: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 48: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 49: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 50: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 51: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 52: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 53: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 54: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 55: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 56: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 57: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 58: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 59: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 60: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 61: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 62: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 63: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 64: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 65: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 66: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 67: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 68: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 69: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 70: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 71: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 72: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 73: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 74: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 75: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 76: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 77: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 78: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 79: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 80: dona.v1.IngressRules
+	(*SharedService)(nil),                // 81: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 82: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 83: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 84: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 85: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 86: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 87: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 88: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 89: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 90: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 91: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 92: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 93: dona.v1.Comparison
+	(*ComparedTraffic)(nil),              // 94: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 95: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 96: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 97: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 98: dona.v1.CallSample
+	nil,                                  // 99: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 100: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 101: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 102: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 103: dona.v1.Release.ConfigEntry
+	nil,                                  // 104: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 105: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 106: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	95,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	99,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	101, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	105, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	23,  // 9: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	25,  // 10: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	24,  // 11: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	5,   // 12: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	26,  // 13: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	28,  // 14: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	35,  // 15: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 16: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	31,  // 17: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	32,  // 18: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	6,   // 19: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	33,  // 20: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	7,   // 21: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	32,  // 22: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	34,  // 23: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	33,  // 24: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	30,  // 25: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	37,  // 26: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	42,  // 27: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	43,  // 28: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	44,  // 29: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	45,  // 30: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	42,  // 31: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	41,  // 32: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	40,  // 33: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	39,  // 34: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	94,  // 35: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 36: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,   // 37: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	49,  // 38: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	48,  // 39: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26,  // 40: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	102, // 41: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,   // 42: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10,  // 43: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11,  // 44: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	52,  // 45: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	48,  // 46: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 47: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	96,  // 48: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	97,  // 49: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	98,  // 50: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	99,  // 51: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12,  // 52: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	47,  // 53: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12,  // 54: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13,  // 55: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29,  // 56: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	102, // 57: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	102, // 58: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21,  // 59: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	51,  // 60: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	53,  // 61: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	59,  // 62: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	73,  // 63: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	74,  // 64: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	77,  // 65: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	72,  // 66: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	71,  // 67: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	69,  // 68: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	100, // 69: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	24,  // 70: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	65,  // 71: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	66,  // 72: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	67,  // 73: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	68,  // 74: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	70,  // 75: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 76: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 77: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	102, // 78: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	102, // 79: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 80: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	45,  // 81: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	74,  // 82: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	55,  // 83: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	57,  // 84: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	90,  // 85: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	90,  // 86: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	90,  // 87: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	90,  // 88: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	90,  // 89: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	90,  // 90: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	90,  // 91: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	92,  // 92: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	92,  // 93: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	91,  // 94: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	92,  // 95: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	92,  // 96: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	93,  // 97: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	16,  // 98: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 99: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 100: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	75,  // 101: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 102: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 103: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	47,  // 104: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	50,  // 105: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 106: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	54,  // 107: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	56,  // 108: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	58,  // 109: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	60,  // 110: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	61,  // 111: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	62,  // 112: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	63,  // 113: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	63,  // 114: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	85,  // 115: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	78,  // 116: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	80,  // 117: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	82,  // 118: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	83,  // 119: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	84,  // 120: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	87,  // 121: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 122: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 123: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	46,  // 124: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	76,  // 125: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 126: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 127: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 128: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	51,  // 129: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 130: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	55,  // 131: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	57,  // 132: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	59,  // 133: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 134: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 135: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 136: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	64,  // 137: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	64,  // 138: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	86,  // 139: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	79,  // 140: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	81,  // 141: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 142: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 143: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 144: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	88,  // 145: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	122, // [122:146] is the sub-list for method output_type
-	98,  // [98:122] is the sub-list for method input_type
-	98,  // [98:98] is the sub-list for extension type_name
-	98,  // [98:98] is the sub-list for extension extendee
-	0,   // [0:98] is the sub-list for field type_name
+	39,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	23,  // 10: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	25,  // 11: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	24,  // 12: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	5,   // 13: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	26,  // 14: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	28,  // 15: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	35,  // 16: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 17: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	31,  // 18: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	32,  // 19: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	6,   // 20: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	33,  // 21: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	7,   // 22: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	32,  // 23: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	34,  // 24: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	33,  // 25: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	30,  // 26: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	37,  // 27: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	46,  // 28: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	47,  // 29: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	48,  // 30: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	49,  // 31: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	46,  // 32: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	45,  // 33: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	44,  // 34: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	43,  // 35: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	40,  // 36: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	41,  // 37: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	42,  // 38: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	98,  // 39: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 40: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,   // 41: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	53,  // 42: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	52,  // 43: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26,  // 44: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	106, // 45: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,   // 46: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10,  // 47: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11,  // 48: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	56,  // 49: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	52,  // 50: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 51: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	100, // 52: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	101, // 53: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	102, // 54: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	103, // 55: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12,  // 56: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	51,  // 57: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12,  // 58: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13,  // 59: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29,  // 60: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	106, // 61: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	106, // 62: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21,  // 63: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	55,  // 64: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	57,  // 65: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	63,  // 66: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	77,  // 67: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	78,  // 68: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	81,  // 69: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	76,  // 70: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	75,  // 71: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	73,  // 72: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	104, // 73: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	24,  // 74: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	69,  // 75: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	70,  // 76: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	71,  // 77: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	72,  // 78: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	74,  // 79: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 80: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 81: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	106, // 82: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	106, // 83: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 84: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	49,  // 85: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	78,  // 86: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	59,  // 87: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	61,  // 88: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	94,  // 89: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	94,  // 90: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	94,  // 91: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	94,  // 92: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	94,  // 93: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	94,  // 94: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	94,  // 95: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	42,  // 96: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	96,  // 97: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	96,  // 98: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	95,  // 99: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	96,  // 100: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	96,  // 101: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	97,  // 102: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	16,  // 103: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 104: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 105: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	79,  // 106: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 107: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 108: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	51,  // 109: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	54,  // 110: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 111: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	58,  // 112: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	60,  // 113: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	62,  // 114: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	64,  // 115: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	65,  // 116: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	66,  // 117: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	67,  // 118: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	67,  // 119: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	89,  // 120: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	82,  // 121: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	84,  // 122: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	86,  // 123: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	87,  // 124: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	88,  // 125: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	91,  // 126: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 127: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 128: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	50,  // 129: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	80,  // 130: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 131: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 132: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 133: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	55,  // 134: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 135: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	59,  // 136: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	61,  // 137: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	63,  // 138: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 139: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 140: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 141: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	68,  // 142: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	68,  // 143: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	90,  // 144: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	83,  // 145: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	85,  // 146: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 147: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 148: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 149: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	92,  // 150: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	127, // [127:151] is the sub-list for method output_type
+	103, // [103:127] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -9299,16 +9721,16 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[32].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[47].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   86,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -51,6 +51,7 @@ type EvaluateRequest struct {
 	// of the past step. Use it instead of the current time. A replay has no addresses.
 	ReplayUntil   *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=replay_until,json=replayUntil,proto3" json:"replay_until,omitempty"`
 	DryRun        bool                   `protobuf:"varint,19,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // the result decides no rollout: this is a dry run, a replay or an upgrade trial
+	Rehearsal     *Rehearsal             `protobuf:"bytes,20,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`          // absent unless the rollout rehearses; the gates and replays do not get it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +219,83 @@ func (x *EvaluateRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *EvaluateRequest) GetRehearsal() *Rehearsal {
+	if x != nil {
+		return x.Rehearsal
+	}
+	return nil
+}
+
+// What a check may request from the variants' addresses.
+type Rehearsal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The listed pages, "/" and the remembered ones, the most important first. At most 233.
+	Pages         []*v1.Page `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
+	Exclude       []string   `protobuf:"bytes,2,rep,name=exclude,proto3" json:"exclude,omitempty"`                                   // path prefixes that must not be requested
+	Accepted      []string   `protobuf:"bytes,3,rep,name=accepted,proto3" json:"accepted,omitempty"`                                 // differences that must not cause a breach, as SYMPTOM or SYMPTOM:ROUTE
+	WarmupSeconds uint32     `protobuf:"varint,4,opt,name=warmup_seconds,json=warmupSeconds,proto3" json:"warmup_seconds,omitempty"` // the rollout's setting
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rehearsal) Reset() {
+	*x = Rehearsal{}
+	mi := &file_plugin_v1_analysis_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rehearsal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rehearsal) ProtoMessage() {}
+
+func (x *Rehearsal) ProtoReflect() protoreflect.Message {
+	mi := &file_plugin_v1_analysis_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rehearsal.ProtoReflect.Descriptor instead.
+func (*Rehearsal) Descriptor() ([]byte, []int) {
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Rehearsal) GetPages() []*v1.Page {
+	if x != nil {
+		return x.Pages
+	}
+	return nil
+}
+
+func (x *Rehearsal) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *Rehearsal) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
+}
+
+func (x *Rehearsal) GetWarmupSeconds() uint32 {
+	if x != nil {
+		return x.WarmupSeconds
+	}
+	return 0
+}
+
 // The calls to one variant that clients reported to the hosts.
 type Window struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -232,7 +310,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[1]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -244,7 +322,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[1]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -257,7 +335,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{1}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Window) GetRequests() uint64 {
@@ -303,14 +381,17 @@ type EvaluateReply struct {
 	// the rollout from starting. In a replay, it means that the check cannot be replayed.
 	InvalidQuery bool `protobuf:"varint,8,opt,name=invalid_query,json=invalidQuery,proto3" json:"invalid_query,omitempty"`
 	// The backend is unreachable or failing, so the host backs off as after an error.
-	BackendError  bool `protobuf:"varint,9,opt,name=backend_error,json=backendError,proto3" json:"backend_error,omitempty"`
+	BackendError bool `protobuf:"varint,9,opt,name=backend_error,json=backendError,proto3" json:"backend_error,omitempty"`
+	// With BREACH: up to 16 names, as SYMPTOM or SYMPTOM:ROUTE, that dona rollout accept adds to
+	// Rehearsal.accepted.
+	Differences   []string `protobuf:"bytes,10,rep,name=differences,proto3" json:"differences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EvaluateReply) Reset() {
 	*x = EvaluateReply{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -322,7 +403,7 @@ func (x *EvaluateReply) String() string {
 func (*EvaluateReply) ProtoMessage() {}
 
 func (x *EvaluateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[2]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -335,7 +416,7 @@ func (x *EvaluateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluateReply.ProtoReflect.Descriptor instead.
 func (*EvaluateReply) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{2}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EvaluateReply) GetVerdict() v1.Verdict {
@@ -401,6 +482,13 @@ func (x *EvaluateReply) GetBackendError() bool {
 	return false
 }
 
+func (x *EvaluateReply) GetDifferences() []string {
+	if x != nil {
+		return x.Differences
+	}
+	return nil
+}
+
 // The file that dona rollout list --save writes, as protobuf JSON.
 type RolloutRecords struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -411,7 +499,7 @@ type RolloutRecords struct {
 
 func (x *RolloutRecords) Reset() {
 	*x = RolloutRecords{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -423,7 +511,7 @@ func (x *RolloutRecords) String() string {
 func (*RolloutRecords) ProtoMessage() {}
 
 func (x *RolloutRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[3]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -436,7 +524,7 @@ func (x *RolloutRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutRecords.ProtoReflect.Descriptor instead.
 func (*RolloutRecords) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{3}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RolloutRecords) GetRollouts() []*RolloutRecord {
@@ -460,7 +548,7 @@ type RolloutRecord struct {
 
 func (x *RolloutRecord) Reset() {
 	*x = RolloutRecord{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -472,7 +560,7 @@ func (x *RolloutRecord) String() string {
 func (*RolloutRecord) ProtoMessage() {}
 
 func (x *RolloutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[4]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -485,7 +573,7 @@ func (x *RolloutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutRecord.ProtoReflect.Descriptor instead.
 func (*RolloutRecord) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{4}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RolloutRecord) GetId() string {
@@ -533,7 +621,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -545,7 +633,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[5]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -558,7 +646,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{5}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StepRecord) GetRequest() *EvaluateRequest {
@@ -585,7 +673,7 @@ type ValueRange struct {
 
 func (x *ValueRange) Reset() {
 	*x = ValueRange{}
-	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -597,7 +685,7 @@ func (x *ValueRange) String() string {
 func (*ValueRange) ProtoMessage() {}
 
 func (x *ValueRange) ProtoReflect() protoreflect.Message {
-	mi := &file_plugin_v1_analysis_proto_msgTypes[6]
+	mi := &file_plugin_v1_analysis_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -610,7 +698,7 @@ func (x *ValueRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueRange.ProtoReflect.Descriptor instead.
 func (*ValueRange) Descriptor() ([]byte, []int) {
-	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{6}
+	return file_plugin_v1_analysis_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ValueRange) GetMin() float64 {
@@ -631,7 +719,7 @@ var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9a\x06\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xce\x06\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -657,12 +745,18 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"comparison\x18\x11 \x01(\v2\x13.dona.v1.ComparisonR\n" +
 	"comparison\x12=\n" +
 	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
-	"\adry_run\x18\x13 \x01(\bR\x06dryRun\"o\n" +
+	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
+	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\"\x8d\x01\n" +
+	"\tRehearsal\x12#\n" +
+	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
+	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
+	"\baccepted\x18\x03 \x03(\tR\baccepted\x12%\n" +
+	"\x0ewarmup_seconds\x18\x04 \x01(\rR\rwarmupSeconds\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +
 	"\bupper_us\x18\x03 \x03(\x04R\aupperUs\x12\x16\n" +
-	"\x06counts\x18\x04 \x03(\x04R\x06counts\"\xbe\x02\n" +
+	"\x06counts\x18\x04 \x03(\x04R\x06counts\"\xe0\x02\n" +
 	"\rEvaluateReply\x12*\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value\x12\x1b\n" +
@@ -673,7 +767,9 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\vretry_after\x18\a \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12#\n" +
 	"\rinvalid_query\x18\b \x01(\bR\finvalidQuery\x12#\n" +
-	"\rbackend_error\x18\t \x01(\bR\fbackendError\"F\n" +
+	"\rbackend_error\x18\t \x01(\bR\fbackendError\x12 \n" +
+	"\vdifferences\x18\n" +
+	" \x03(\tR\vdifferences\"F\n" +
 	"\x0eRolloutRecords\x124\n" +
 	"\brollouts\x18\x01 \x03(\v2\x18.plugin.v1.RolloutRecordR\brollouts\"\xca\x01\n" +
 	"\rRolloutRecord\x12\x0e\n" +
@@ -711,46 +807,50 @@ func file_plugin_v1_analysis_proto_rawDescGZIP() []byte {
 	return file_plugin_v1_analysis_proto_rawDescData
 }
 
-var file_plugin_v1_analysis_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_plugin_v1_analysis_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_plugin_v1_analysis_proto_goTypes = []any{
 	(*EvaluateRequest)(nil),       // 0: plugin.v1.EvaluateRequest
-	(*Window)(nil),                // 1: plugin.v1.Window
-	(*EvaluateReply)(nil),         // 2: plugin.v1.EvaluateReply
-	(*RolloutRecords)(nil),        // 3: plugin.v1.RolloutRecords
-	(*RolloutRecord)(nil),         // 4: plugin.v1.RolloutRecord
-	(*StepRecord)(nil),            // 5: plugin.v1.StepRecord
-	(*ValueRange)(nil),            // 6: plugin.v1.ValueRange
-	nil,                           // 7: plugin.v1.StepRecord.ValuesEntry
-	(*v1.AnalysisQuery)(nil),      // 8: dona.v1.AnalysisQuery
-	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
-	(*v1.Comparison)(nil),         // 11: dona.v1.Comparison
-	(v1.Verdict)(0),               // 12: dona.v1.Verdict
-	(v1.RolloutStatus_State)(0),   // 13: dona.v1.RolloutStatus.State
+	(*Rehearsal)(nil),             // 1: plugin.v1.Rehearsal
+	(*Window)(nil),                // 2: plugin.v1.Window
+	(*EvaluateReply)(nil),         // 3: plugin.v1.EvaluateReply
+	(*RolloutRecords)(nil),        // 4: plugin.v1.RolloutRecords
+	(*RolloutRecord)(nil),         // 5: plugin.v1.RolloutRecord
+	(*StepRecord)(nil),            // 6: plugin.v1.StepRecord
+	(*ValueRange)(nil),            // 7: plugin.v1.ValueRange
+	nil,                           // 8: plugin.v1.StepRecord.ValuesEntry
+	(*v1.AnalysisQuery)(nil),      // 9: dona.v1.AnalysisQuery
+	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 11: google.protobuf.Duration
+	(*v1.Comparison)(nil),         // 12: dona.v1.Comparison
+	(*v1.Page)(nil),               // 13: dona.v1.Page
+	(v1.Verdict)(0),               // 14: dona.v1.Verdict
+	(v1.RolloutStatus_State)(0),   // 15: dona.v1.RolloutStatus.State
 }
 var file_plugin_v1_analysis_proto_depIdxs = []int32{
-	8,  // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
-	9,  // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
-	1,  // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
-	1,  // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
-	10, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
-	11, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
-	9,  // 6: plugin.v1.EvaluateRequest.replay_until:type_name -> google.protobuf.Timestamp
-	12, // 7: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
-	10, // 8: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
-	4,  // 9: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
-	13, // 10: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
-	5,  // 11: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
-	0,  // 12: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
-	7,  // 13: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
-	6,  // 14: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
-	0,  // 15: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
-	2,  // 16: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
-	16, // [16:17] is the sub-list for method output_type
-	15, // [15:16] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	9,  // 0: plugin.v1.EvaluateRequest.query:type_name -> dona.v1.AnalysisQuery
+	10, // 1: plugin.v1.EvaluateRequest.step_started_at:type_name -> google.protobuf.Timestamp
+	2,  // 2: plugin.v1.EvaluateRequest.canary:type_name -> plugin.v1.Window
+	2,  // 3: plugin.v1.EvaluateRequest.stable:type_name -> plugin.v1.Window
+	11, // 4: plugin.v1.EvaluateRequest.step_duration:type_name -> google.protobuf.Duration
+	12, // 5: plugin.v1.EvaluateRequest.comparison:type_name -> dona.v1.Comparison
+	10, // 6: plugin.v1.EvaluateRequest.replay_until:type_name -> google.protobuf.Timestamp
+	1,  // 7: plugin.v1.EvaluateRequest.rehearsal:type_name -> plugin.v1.Rehearsal
+	13, // 8: plugin.v1.Rehearsal.pages:type_name -> dona.v1.Page
+	14, // 9: plugin.v1.EvaluateReply.verdict:type_name -> dona.v1.Verdict
+	11, // 10: plugin.v1.EvaluateReply.retry_after:type_name -> google.protobuf.Duration
+	5,  // 11: plugin.v1.RolloutRecords.rollouts:type_name -> plugin.v1.RolloutRecord
+	15, // 12: plugin.v1.RolloutRecord.outcome:type_name -> dona.v1.RolloutStatus.State
+	6,  // 13: plugin.v1.RolloutRecord.steps:type_name -> plugin.v1.StepRecord
+	0,  // 14: plugin.v1.StepRecord.request:type_name -> plugin.v1.EvaluateRequest
+	8,  // 15: plugin.v1.StepRecord.values:type_name -> plugin.v1.StepRecord.ValuesEntry
+	7,  // 16: plugin.v1.StepRecord.ValuesEntry.value:type_name -> plugin.v1.ValueRange
+	0,  // 17: plugin.v1.Analysis.Evaluate:input_type -> plugin.v1.EvaluateRequest
+	3,  // 18: plugin.v1.Analysis.Evaluate:output_type -> plugin.v1.EvaluateReply
+	18, // [18:19] is the sub-list for method output_type
+	17, // [17:18] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_plugin_v1_analysis_proto_init() }
@@ -764,7 +864,7 @@ func file_plugin_v1_analysis_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_plugin_v1_analysis_proto_rawDesc), len(file_plugin_v1_analysis_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

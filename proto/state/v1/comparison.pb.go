@@ -38,6 +38,8 @@ type ComparisonState struct {
 	AfterStable       *TrafficState          `protobuf:"bytes,11,opt,name=after_stable,json=afterStable,proto3" json:"after_stable,omitempty"`
 	AfterCanary       *TrafficState          `protobuf:"bytes,12,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
 	Assignments       []*VisitorAssignment   `protobuf:"bytes,13,rep,name=assignments,proto3" json:"assignments,omitempty"` // of the first visitors that brought a unit
+	SecondOpinions    []*v1.RouteOpinions    `protobuf:"bytes,14,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
+	ServedRoutes      []uint32               `protobuf:"fixed32,15,rep,packed,name=served_routes,json=servedRoutes,proto3" json:"served_routes,omitempty"` // hashes of the routes whose second opinions include a normal response
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -163,6 +165,125 @@ func (x *ComparisonState) GetAssignments() []*VisitorAssignment {
 	return nil
 }
 
+func (x *ComparisonState) GetSecondOpinions() []*v1.RouteOpinions {
+	if x != nil {
+		return x.SecondOpinions
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetServedRoutes() []uint32 {
+	if x != nil {
+		return x.ServedRoutes
+	}
+	return nil
+}
+
+// svc/<service>/pages: the pages that proxies have reported for rehearsals.
+type RememberedPages struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pages         []*RememberedPage      `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
+	SiteUrl       string                 `protobuf:"bytes,2,opt,name=site_url,json=siteUrl,proto3" json:"site_url,omitempty"` // from an endpoint's registration
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RememberedPages) Reset() {
+	*x = RememberedPages{}
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RememberedPages) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RememberedPages) ProtoMessage() {}
+
+func (x *RememberedPages) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RememberedPages.ProtoReflect.Descriptor instead.
+func (*RememberedPages) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RememberedPages) GetPages() []*RememberedPage {
+	if x != nil {
+		return x.Pages
+	}
+	return nil
+}
+
+func (x *RememberedPages) GetSiteUrl() string {
+	if x != nil {
+		return x.SiteUrl
+	}
+	return ""
+}
+
+type RememberedPage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Page          *v1.Page               `protobuf:"bytes,1,opt,name=page,proto3" json:"page,omitempty"`
+	ReportedUnix  int64                  `protobuf:"varint,2,opt,name=reported_unix,json=reportedUnix,proto3" json:"reported_unix,omitempty"` // when its visits were last counted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RememberedPage) Reset() {
+	*x = RememberedPage{}
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RememberedPage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RememberedPage) ProtoMessage() {}
+
+func (x *RememberedPage) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RememberedPage.ProtoReflect.Descriptor instead.
+func (*RememberedPage) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RememberedPage) GetPage() *v1.Page {
+	if x != nil {
+		return x.Page
+	}
+	return nil
+}
+
+func (x *RememberedPage) GetReportedUnix() int64 {
+	if x != nil {
+		return x.ReportedUnix
+	}
+	return 0
+}
+
 // The latest random assignment of a visitor.
 type VisitorAssignment struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -177,7 +298,7 @@ type VisitorAssignment struct {
 
 func (x *VisitorAssignment) Reset() {
 	*x = VisitorAssignment{}
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +310,7 @@ func (x *VisitorAssignment) String() string {
 func (*VisitorAssignment) ProtoMessage() {}
 
 func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +323,7 @@ func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitorAssignment.ProtoReflect.Descriptor instead.
 func (*VisitorAssignment) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *VisitorAssignment) GetVisitor() uint32 {
@@ -259,7 +380,7 @@ type TrafficState struct {
 
 func (x *TrafficState) Reset() {
 	*x = TrafficState{}
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -271,7 +392,7 @@ func (x *TrafficState) String() string {
 func (*TrafficState) ProtoMessage() {}
 
 func (x *TrafficState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -284,7 +405,7 @@ func (x *TrafficState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficState.ProtoReflect.Descriptor instead.
 func (*TrafficState) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TrafficState) GetCounts() *v1.ComparedTraffic {
@@ -374,7 +495,7 @@ type AcceptedDifferences struct {
 
 func (x *AcceptedDifferences) Reset() {
 	*x = AcceptedDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +507,7 @@ func (x *AcceptedDifferences) String() string {
 func (*AcceptedDifferences) ProtoMessage() {}
 
 func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +520,7 @@ func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedDifferences.ProtoReflect.Descriptor instead.
 func (*AcceptedDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AcceptedDifferences) GetVariants() []*VariantDifferences {
@@ -419,7 +540,7 @@ type VariantDifferences struct {
 
 func (x *VariantDifferences) Reset() {
 	*x = VariantDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -431,7 +552,7 @@ func (x *VariantDifferences) String() string {
 func (*VariantDifferences) ProtoMessage() {}
 
 func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -444,7 +565,7 @@ func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantDifferences.ProtoReflect.Descriptor instead.
 func (*VariantDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VariantDifferences) GetVariant() string {
@@ -476,7 +597,7 @@ type CohortDraw struct {
 
 func (x *CohortDraw) Reset() {
 	*x = CohortDraw{}
-	mi := &file_state_v1_comparison_proto_msgTypes[5]
+	mi := &file_state_v1_comparison_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -488,7 +609,7 @@ func (x *CohortDraw) String() string {
 func (*CohortDraw) ProtoMessage() {}
 
 func (x *CohortDraw) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[5]
+	mi := &file_state_v1_comparison_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -501,7 +622,7 @@ func (x *CohortDraw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CohortDraw.ProtoReflect.Descriptor instead.
 func (*CohortDraw) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CohortDraw) GetNumber() uint32 {
@@ -543,7 +664,7 @@ var File_state_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x8a\x05\n" +
+	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xf0\x05\n" +
 	"\x0fComparisonState\x12(\n" +
 	"\x03all\x18\x01 \x01(\v2\x16.state.v1.TrafficStateR\x03all\x12.\n" +
 	"\x06routes\x18\x02 \x03(\v2\x16.state.v1.TrafficStateR\x06routes\x12.\n" +
@@ -558,7 +679,15 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	" \x03(\v2\x16.state.v1.TrafficStateR\x0erejectedRoutes\x129\n" +
 	"\fafter_stable\x18\v \x01(\v2\x16.state.v1.TrafficStateR\vafterStable\x129\n" +
 	"\fafter_canary\x18\f \x01(\v2\x16.state.v1.TrafficStateR\vafterCanary\x12=\n" +
-	"\vassignments\x18\r \x03(\v2\x1b.state.v1.VisitorAssignmentR\vassignments\"\xa9\x01\n" +
+	"\vassignments\x18\r \x03(\v2\x1b.state.v1.VisitorAssignmentR\vassignments\x12?\n" +
+	"\x0fsecond_opinions\x18\x0e \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\x12#\n" +
+	"\rserved_routes\x18\x0f \x03(\aR\fservedRoutes\"\\\n" +
+	"\x0fRememberedPages\x12.\n" +
+	"\x05pages\x18\x01 \x03(\v2\x18.state.v1.RememberedPageR\x05pages\x12\x19\n" +
+	"\bsite_url\x18\x02 \x01(\tR\asiteUrl\"X\n" +
+	"\x0eRememberedPage\x12!\n" +
+	"\x04page\x18\x01 \x01(\v2\r.dona.v1.PageR\x04page\x12#\n" +
+	"\rreported_unix\x18\x02 \x01(\x03R\freportedUnix\"\xa9\x01\n" +
 	"\x11VisitorAssignment\x12\x18\n" +
 	"\avisitor\x18\x01 \x01(\aR\avisitor\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\aR\x06client\x12'\n" +
@@ -608,34 +737,41 @@ func file_state_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_state_v1_comparison_proto_rawDescData
 }
 
-var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_state_v1_comparison_proto_goTypes = []any{
 	(*ComparisonState)(nil),     // 0: state.v1.ComparisonState
-	(*VisitorAssignment)(nil),   // 1: state.v1.VisitorAssignment
-	(*TrafficState)(nil),        // 2: state.v1.TrafficState
-	(*AcceptedDifferences)(nil), // 3: state.v1.AcceptedDifferences
-	(*VariantDifferences)(nil),  // 4: state.v1.VariantDifferences
-	(*CohortDraw)(nil),          // 5: state.v1.CohortDraw
-	(*v1.Comparison)(nil),       // 6: dona.v1.Comparison
-	(*v1.ComparedTraffic)(nil),  // 7: dona.v1.ComparedTraffic
+	(*RememberedPages)(nil),     // 1: state.v1.RememberedPages
+	(*RememberedPage)(nil),      // 2: state.v1.RememberedPage
+	(*VisitorAssignment)(nil),   // 3: state.v1.VisitorAssignment
+	(*TrafficState)(nil),        // 4: state.v1.TrafficState
+	(*AcceptedDifferences)(nil), // 5: state.v1.AcceptedDifferences
+	(*VariantDifferences)(nil),  // 6: state.v1.VariantDifferences
+	(*CohortDraw)(nil),          // 7: state.v1.CohortDraw
+	(*v1.Comparison)(nil),       // 8: dona.v1.Comparison
+	(*v1.RouteOpinions)(nil),    // 9: dona.v1.RouteOpinions
+	(*v1.Page)(nil),             // 10: dona.v1.Page
+	(*v1.ComparedTraffic)(nil),  // 11: dona.v1.ComparedTraffic
 }
 var file_state_v1_comparison_proto_depIdxs = []int32{
-	2,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
-	2,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
-	2,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
-	2,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
-	6,  // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
-	2,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
-	2,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
-	2,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
-	1,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
-	7,  // 9: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	4,  // 10: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	4,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
+	4,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
+	4,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
+	4,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
+	8,  // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
+	4,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
+	4,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
+	4,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
+	3,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
+	9,  // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
+	2,  // 10: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
+	10, // 11: state.v1.RememberedPage.page:type_name -> dona.v1.Page
+	11, // 12: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	6,  // 13: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
@@ -649,7 +785,7 @@ func file_state_v1_comparison_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_comparison_proto_rawDesc), len(file_state_v1_comparison_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

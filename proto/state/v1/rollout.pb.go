@@ -80,6 +80,7 @@ type Rollout struct {
 	Difference          string                  `protobuf:"bytes,58,opt,name=difference,proto3" json:"difference,omitempty"`                                           // compare gate: what looked worse at the last tick
 	Usual               *Histogram              `protobuf:"bytes,59,opt,name=usual,proto3" json:"usual,omitempty"`                                                     // stable's calls before the rollout
 	Pause               *CanaryPause            `protobuf:"bytes,60,opt,name=pause,proto3" json:"pause,omitempty"`
+	BreachDifferences   []string                `protobuf:"bytes,61,rep,name=breach_differences,json=breachDifferences,proto3" json:"breach_differences,omitempty"` // that the breaching plugins named at the last tick
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -488,6 +489,13 @@ func (x *Rollout) GetUsual() *Histogram {
 func (x *Rollout) GetPause() *CanaryPause {
 	if x != nil {
 		return x.Pause
+	}
+	return nil
+}
+
+func (x *Rollout) GetBreachDifferences() []string {
+	if x != nil {
+		return x.BreachDifferences
 	}
 	return nil
 }
@@ -1508,6 +1516,7 @@ type QueryResult struct {
 	Digest        string                 `protobuf:"bytes,13,opt,name=digest,proto3" json:"digest,omitempty"`
 	Values        *v11.ValueRange        `protobuf:"bytes,14,opt,name=values,proto3" json:"values,omitempty"`         // of all measurements in this step
 	Assessment    []byte                 `protobuf:"bytes,15,opt,name=assessment,proto3" json:"assessment,omitempty"` // compare gate: the host's own summary of the evidence, as JSON
+	Differences   []string               `protobuf:"bytes,16,rep,name=differences,proto3" json:"differences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1643,6 +1652,13 @@ func (x *QueryResult) GetValues() *v11.ValueRange {
 func (x *QueryResult) GetAssessment() []byte {
 	if x != nil {
 		return x.Assessment
+	}
+	return nil
+}
+
+func (x *QueryResult) GetDifferences() []string {
+	if x != nil {
+		return x.Differences
 	}
 	return nil
 }
@@ -1796,7 +1812,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xfd\x10\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xac\x11\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1865,7 +1881,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"difference\x18: \x01(\tR\n" +
 	"difference\x12)\n" +
 	"\x05usual\x18; \x01(\v2\x13.state.v1.HistogramR\x05usual\x12+\n" +
-	"\x05pause\x18< \x01(\v2\x15.state.v1.CanaryPauseR\x05pause\"\xbc\x01\n" +
+	"\x05pause\x18< \x01(\v2\x15.state.v1.CanaryPauseR\x05pause\x12-\n" +
+	"\x12breach_differences\x18= \x03(\tR\x11breachDifferences\"\xbc\x01\n" +
 	"\vCanaryPause\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +
@@ -1958,7 +1975,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x06result\x18\x06 \x01(\v2\x15.state.v1.QueryResultR\x06result\x12\x1f\n" +
 	"\vearliest_ms\x18\a \x01(\x03R\n" +
 	"earliestMs\x12&\n" +
-	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xc6\x03\n" +
+	"\x0frunning_unix_ms\x18\b \x01(\x03R\rrunningUnixMs\"\xe8\x03\n" +
 	"\vQueryResult\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -1978,7 +1995,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x06values\x18\x0e \x01(\v2\x15.plugin.v1.ValueRangeR\x06values\x12\x1e\n" +
 	"\n" +
 	"assessment\x18\x0f \x01(\fR\n" +
-	"assessment\"\xd4\x02\n" +
+	"assessment\x12 \n" +
+	"\vdifferences\x18\x10 \x03(\tR\vdifferences\"\xd4\x02\n" +
 	"\fStandbyTrial\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1d\n" +

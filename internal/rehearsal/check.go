@@ -1,0 +1,44 @@
+// Package rehearsal is the analysis plugin that requests the same pages from stable and the canary
+// before any visitor reaches the canary. A difference is a property that stable has every time,
+// and that the canary lacks on every attempt. Values are never compared, and bodies never kept.
+package rehearsal
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	// Provider is the name of the plugin.
+	Provider = "dona-rehearsal"
+	// CheckName distinguishes the rehearsal from a check of a user's plugin with the same name.
+	CheckName = "built-in rehearsal"
+
+	// timeLimit bounds a rehearsal, apart from the rollout's warm-up, of which maxWarmup counts.
+	timeLimit = 4 * time.Minute
+	maxWarmup = 20 * time.Minute
+)
+
+// IsCheck reports whether a check is the rehearsal.
+func IsCheck(q *donav1.AnalysisQuery) bool {
+	return q.GetProvider() == Provider && q.GetName() == CheckName
+}
+
+// WithCheck returns a rollout's settings with the check that its rehearse setting stands for.
+// It does not modify r.
+func WithCheck(r *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
+	if !r.GetRehearse() || slices.ContainsFunc(r.Analysis, IsCheck) {
+		return r
+	}
+	timeout := timeLimit + min(time.Duration(r.WarmupSeconds)*time.Second, maxWarmup) + time.Minute
+	r = proto.CloneOf(r)
+	r.Analysis = append(r.Analysis, &donav1.AnalysisQuery{
+		Name: CheckName, Provider: Provider, NoMaxValue: true,
+		When: donav1.AnalysisQuery_WHEN_BEFORE_TRAFFIC, TimeoutMs: uint32(timeout.Milliseconds()),
+	})
+	return r
+}

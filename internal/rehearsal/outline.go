@@ -1,0 +1,75 @@
+package rehearsal
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// An outline describes a JSON document without its values.
+type outline struct {
+	kind       string // empty unless the document is valid and complete
+	keys       []string
+	hasItems   bool // it is a list with items, or has one near the top
+	emptyLists bool
+}
+
+const (
+	listDepth = 2
+	maxKeys   = 64
+
+	jsonList   = "a JSON list"
+	jsonObject = "a JSON object"
+)
+
+// problemLists are better empty.
+var problemLists = []string{"errors", "warnings"}
+
+func isJSON(mediaType string) bool {
+	return mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
+}
+
+func outlineOf(body []byte) (o outline) {
+	var document any
+	if json.Unmarshal(body, &document) != nil {
+		return o
+	}
+	switch v := document.(type) {
+	case []any:
+		o.kind = jsonList
+	case map[string]any:
+		o.kind = jsonObject
+		keys := slices.Sorted(maps.Keys(v))
+		o.keys = keys[:min(len(keys), maxKeys)]
+	default:
+		o.kind = "a single JSON value"
+	}
+	o.findLists(document, listDepth)
+	return o
+}
+
+func (o *outline) findLists(value any, depth int) {
+	switch v := value.(type) {
+	case []any:
+		o.hasItems = o.hasItems || len(v) > 0
+		o.emptyLists = o.emptyLists || len(v) == 0
+	case map[string]any:
+		for key, child := range v {
+			if depth > 0 && !slices.Contains(problemLists, key) {
+				o.findLists(child, depth-1)
+			}
+		}
+	}
+}
+
+// lostKeys counts the top-level keys that another outline lacks. Keys may be data, so they are
+// not named.
+func (o outline) lostKeys(other outline) (n int) {
+	for _, key := range o.keys {
+		if !slices.Contains(other.keys, key) {
+			n++
+		}
+	}
+	return n
+}
