@@ -51,6 +51,9 @@ type hop struct {
 	endpoint     Endpoint // of the last attempt
 	attempts     int
 	triedStandby bool
+	flagged      bool // a flag selected the endpoint
+	compared     bool // a rollout's traffic split did
+	askedStable  bool // for a second opinion
 	exhausted    bool // the last attempt failed because the caller lacks a resource
 }
 
@@ -83,6 +86,7 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 	h.tryStandby(req, &a.pick)
 	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint
+		h.flagged, h.compared = a.pick.Decision.Flag != "", a.pick.assigned.purpose == forComparison
 		h.attempts++
 		h.exhausted = false
 		resp, retry, err := a.send(base, body)

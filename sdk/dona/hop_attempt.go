@@ -34,6 +34,7 @@ type attempt struct {
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
 	received     atomic.Bool       // part of the response body has arrived
+	isCopy       bool              // it is a second opinion, which does not count as traffic
 	refused      bool              // the endpoint refused the connection
 	reached      bool              // the endpoint accepted the request, but sent no valid response
 	method       string            // the path of a gRPC or gRPC-Web request
@@ -221,7 +222,11 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	if !first {
 		return result
 	}
-	a.report(result, a.sample(how == flight.Completed))
+	if a.isCopy {
+		a.pick.Cancel()
+	} else {
+		a.report(result, a.sample(how == flight.Completed))
+	}
 	return result
 }
 

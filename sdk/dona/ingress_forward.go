@@ -100,7 +100,7 @@ func (x *forwarding) send(upstream *ingressUpstream, config *IngressConfig) (err
 	if config.Sticky {
 		x.response, err = x.hop.sendSticky(base, req, !config.NoReplicaAffinity) //nolint:bodyclose // relay or switchProtocols closes it
 	} else {
-		x.response, err = x.hop.send(base, req) //nolint:bodyclose // the same
+		x.response, err = x.hop.sendObserved(base, req) //nolint:bodyclose // the same
 	}
 	x.result.Endpoint = x.hop.endpoint
 	x.mu.Lock()

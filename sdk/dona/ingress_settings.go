@@ -11,9 +11,10 @@ import (
 
 // ingressSettings is what an Ingress reads from a snapshot, apart from routing decisions.
 type ingressSettings struct {
-	timeout         time.Duration        // 0 = the service sets none
-	hashesAttribute bool                 // the request selects the endpoint, so a cookie must not
-	split           func() *trafficSplit // computed on first use
+	timeout         time.Duration             // 0 = the service sets none
+	hashesAttribute bool                      // the request selects the endpoint, so a cookie must not
+	split           func() *trafficSplit      // computed on first use
+	rehearsal       *donav1.RehearsalSettings // nil = the service does not rehearse
 }
 
 // trafficSplit describes which variants can respond to a request.
@@ -26,6 +27,7 @@ type trafficSplit struct {
 func newIngressSettings(config *donav1.ConfigSnapshot, p *decide.Program) *ingressSettings {
 	return &ingressSettings{
 		timeout:         time.Duration(config.UpstreamTimeoutMs) * time.Millisecond,
+		rehearsal:       config.Rehearsal,
 		hashesAttribute: config.GetPlan().GetHash().GetSource() == donav1.HashPolicy_SOURCE_ATTRIBUTE,
 		split:           sync.OnceValue(func() *trafficSplit { return splitOf(config, p) }),
 	}

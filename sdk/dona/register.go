@@ -43,6 +43,12 @@ type OwnEndpoint struct {
 
 	// AutoRollout turns on automatic rollouts if this registration creates the service.
 	AutoRollout bool
+
+	// Rehearse turns on the rehearse setting of the service's rollout template, unless the template
+	// sets it already. RehearseURL is optional: it is the site's public URL, such as
+	// https://example.com, which a rehearsal requests even if no proxy has seen a visitor.
+	Rehearse    bool
+	RehearseURL string
 }
 
 func (e *OwnEndpoint) check() error {
@@ -471,5 +477,5 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 	return &donav1.EndpointHeartbeat{Service: e.Service, EndpointId: e.ID, Address: e.Address, Variant: e.Variant, Region: e.Region,
 		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
-		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != ""}
+		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL}
 }

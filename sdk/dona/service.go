@@ -31,6 +31,7 @@ type Service struct {
 	outliers  outliers
 	sampler   sampler
 	pages     recentPages
+	rehearsal rehearsalState
 	confirmed confirmations
 	probing   sync.Once
 

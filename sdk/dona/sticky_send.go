@@ -33,7 +33,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity boo
 		v.next.assigned = assigned.assigned
 		v.next.assigned.pinned = true
 	}
-	resp, err := h.send(base, req)
+	resp, err := h.sendObserved(base, req)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity boo
 		served = v.tag(h.endpoint.Variant)
 	}
 	missed := v.missing(resp)
-	if missed {
+	if missed && !h.askedStable {
 		if resp, err = h.findResource(base, req, resp, current, served); err != nil {
 			return nil, err
 		}

@@ -189,7 +189,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 			return true, nil
 		}
 		full := withLastResort(have.Config(), f.GetLastResort())
-		full.UpstreamTimeoutMs = f.GetUpstreamTimeoutMs()
+		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
 		s.setCookieKey(f.GetCookieKey())
 		f = full
 	}
@@ -231,7 +231,8 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 // sameOutsideChecksum compares the fields in which hosts of different releases can disagree
 // about one version.
 func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
-	return proto.Equal(a.GetLastResort(), b.GetLastResort()) && a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs()
+	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
+	return sameForIngress && proto.Equal(a.GetLastResort(), b.GetLastResort())
 }
 
 func (s *Service) setCookieKey(key []byte) {

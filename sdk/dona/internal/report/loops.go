@@ -132,7 +132,7 @@ func (r *Reporter) send() {
 
 // take ends the gathering of a batch; nil when there is nothing to say.
 func (r *Reporter) take() *donav1.StatsBatch {
-	uses := r.takeUses()
+	uses, rehearsals := r.takeUses(), r.rehearsals.take()
 	r.mu.Lock()
 	problems := r.takeProblems()
 	g := r.next
@@ -140,7 +140,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	open := r.takeOpen(maxItems - maxApplied - g.items())
 	r.urgent, r.taken = false, time.Now()
 	r.unacked = g.items()+len(applied)+len(open) > 0
-	if !r.unacked && len(uses)+len(problems) == 0 {
+	if !r.unacked && len(uses)+len(problems)+len(rehearsals) == 0 {
 		r.mu.Unlock()
 		return nil
 	}
@@ -151,7 +151,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	if g.gap {
 		r.gap.Store(true)
 	}
-	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, AcceptsDelay: r.cfg.AcceptDelay, Delayed: delayed}
+	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, Rehearsals: rehearsals, AcceptsDelay: r.cfg.AcceptDelay, Delayed: delayed}
 	g.counted = r.counted
 	g.fill(b, r.cfg.Caller)
 	for service, told := range applied {

@@ -76,8 +76,9 @@ type Reporter struct {
 	due     chan struct{} // something waits to be sent
 	there   chan struct{} // a host has just been heard of
 
-	uses     flagUses
-	problems problems
+	uses       flagUses
+	problems   problems
+	rehearsals rehearsals
 
 	unanswered atomic.Bool // the latest batch is overdue or was rejected
 	unattended sync.Map    // services; see ReportAck.unattended_services

@@ -1,0 +1,168 @@
+package dona
+
+import (
+	"mime"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/safepath"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
+)
+
+// An ingress reports a page a second on average, and sends stable as many copies.
+const (
+	pageBurst = 200
+	copyBurst = 20
+)
+
+// rehearsalState is what the ingresses of a client have learned about a service that rehearses.
+type rehearsalState struct {
+	sampler              sampler
+	sites, pages, routes visits.Table // of the variants that are not a canary
+
+	once                 sync.Once
+	pageLimit, copyLimit *rate.Limiter
+}
+
+// sendObserved is send for an ingress. If the service rehearses, it learns from a sample of the
+// safe requests, and gets a second opinion on the canary's symptoms.
+func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Response, error) {
+	resp, err := h.send(base, req)
+	if err != nil {
+		return nil, err
+	}
+	state, settings := &h.service.rehearsal, h.service.ingress.Load().rehearsal
+	if settings == nil || h.flagged || h.triedStandby {
+		return resp, nil
+	}
+	if !isRead(req) || !state.sampler.selects() {
+		return resp, nil
+	}
+	state.once.Do(func() {
+		state.pageLimit = rate.NewLimiter(1, pageBurst)
+		state.copyLimit = rate.NewLimiter(1, copyBurst)
+	})
+	onCanary := h.endpoint.Variant == settings.CanaryVariant
+	if !onCanary && succeeded(resp) {
+		h.learnSite(req)
+	}
+	switch {
+	case !isRepeatable(req, settings.Exclude):
+	case onCanary:
+		resp = h.secondOpinion(base, req, resp, settings)
+	case resp.StatusCode < http.StatusInternalServerError: // an outage says nothing about a page
+		h.learn(req, resp)
+	}
+	return resp, nil
+}
+
+// isRepeatable reports whether Dodona may send a GET or HEAD request of its own to the same URL.
+// It leaves out static files, whose names belong to one version.
+func isRepeatable(req *http.Request, exclude []string) bool {
+	extension := routename.StaticExtension(req.URL.Path)
+	isStatic := extension != "" && extension != ".json"
+	isStateful := hasBody(req) || req.Header.Get("Upgrade") != "" || isSocketIO(req.URL)
+	if isStatic || isStateful {
+		return false
+	}
+	return safepath.Safe(req.URL.Path, exclude) && safepath.SafeQuery(req.URL.RawQuery)
+}
+
+func succeeded(resp *http.Response) bool {
+	return resp.StatusCode/100 == 2 || resp.StatusCode == http.StatusNotModified
+}
+
+// learn records a response of a variant that is not a canary, and reports a page that has worked
+// for two clients.
+func (h *hop) learn(req *http.Request, resp *http.Response) {
+	state, unit := &h.service.rehearsal, h.request.Unit
+	if h.anonymous() {
+		unit = ""
+	}
+	client := visits.NewClient(unit, h.clientNetwork(req))
+	success := succeeded(resp) && !endsSession(resp)
+	redirect := !success && resp.StatusCode/100 == 3
+	state.routes.Add(routename.Of(req.Method, req.URL.Path), client, success, redirect)
+	page := pageOf(req, resp)
+	if page == nil {
+		return
+	}
+	state.pages.Add(page.Url, client, success, redirect)
+	if success {
+		h.reportPage(&state.pages, page)
+	}
+}
+
+// learnSite reports the first page of the site, which is always rehearsed. That tells the hosts
+// which Host header the application accepts, even if it has no page to remember.
+func (h *hop) learnSite(req *http.Request) {
+	state, site := &h.service.rehearsal, siteOf(req)
+	page := &donav1.Page{Url: site.String()}
+	if len(page.Url) <= safepath.MaxURLLen {
+		state.sites.AddPublic(page.Url)
+		h.reportPage(&state.sites, page)
+	}
+}
+
+// siteOf returns the URL of the first page, as the visitor of an outbound request would write it.
+func siteOf(req *http.Request) url.URL {
+	site := url.URL{Scheme: "http", Host: strings.ToLower(req.Host), Path: "/"}
+	if overTLS(req) {
+		site.Scheme = "https"
+	}
+	return site
+}
+
+// reportPage does nothing unless the page is due in the table.
+func (h *hop) reportPage(table *visits.Table, page *donav1.Page) {
+	table.Report(page.Url, time.Now(), func(successes uint32) bool {
+		page.Visits = uint64(successes)
+		return h.service.rehearsal.pageLimit.Allow() && h.service.client.reporter.Page(h.service.name, page)
+	})
+}
+
+// endsSession reports whether a response deletes a session cookie, or all of the site's data.
+func endsSession(resp *http.Response) bool {
+	for _, cookie := range resp.Cookies() {
+		expired := cookie.MaxAge < 0 || !cookie.Expires.IsZero() && cookie.Expires.Before(time.Now())
+		if expired && strings.Contains(strings.ToLower(cookie.Name), "sess") {
+			return true
+		}
+	}
+	return resp.Header.Get("Clear-Site-Data") != ""
+}
+
+// pageOf returns nil unless a rehearsal could repeat the request without a query, and without
+// downloading a file.
+func pageOf(req *http.Request, resp *http.Response) *donav1.Page {
+	if req.Method != http.MethodGet || req.URL.RawQuery != "" || resp.StatusCode == http.StatusNotModified {
+		return nil
+	}
+	mediaType, _, _ := mime.ParseMediaType(contentType(resp.Header))
+	if succeeded(resp) && !isDocument(mediaType) {
+		return nil
+	}
+	public := siteOf(req)
+	public.Path, public.RawPath = req.URL.Path, req.URL.RawPath
+	page := &donav1.Page{Url: public.String(), MediaType: strings.ToValidUTF8(mediaType, "")}
+	origin := req.Header.Get("Origin")
+	if resp.Header.Get("Access-Control-Allow-Origin") != "" && safepath.CheckSite(origin) == nil {
+		page.CorsOrigin = strings.ToValidUTF8(origin, "")
+	}
+	if len(page.Url) > safepath.MaxURLLen {
+		return nil
+	}
+	return page
+}
+
+func isDocument(mediaType string) bool {
+	isData := strings.HasSuffix(mediaType, "json") || strings.HasSuffix(mediaType, "xml")
+	return isData || mediaType == "text/html" || mediaType == "text/plain"
+}

@@ -1,0 +1,103 @@
+package dona
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/routename"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// copyTimeout is how long a visitor waits for the headers of stable's response to a copy.
+const copyTimeout = 10 * time.Second
+
+// pairSymptom names the symptom of a status that calls for a second opinion, or returns "". It
+// also reports whether the visitor is better served by stable. A restriction may be deliberate.
+func pairSymptom(status int) (symptom string, replace bool) {
+	switch status {
+	case http.StatusNotFound, http.StatusGone:
+		return "not-found", true
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return "denied", false
+	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+		return "redirect", false
+	}
+	if status >= http.StatusInternalServerError {
+		return "failure", true
+	}
+	return "", false
+}
+
+// secondOpinion reports the canary's response to a repeatable request. If that has a symptom on a
+// route that works on stable, it sends the request there too. It returns the visitor's response.
+func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *http.Response, settings *donav1.RehearsalSettings) *http.Response {
+	s, route := h.service, routename.Of(req.Method, req.URL.Path)
+	symptom, replace := pairSymptom(resp.StatusCode)
+	accepted := slices.Contains(settings.Accepted, symptom) || slices.Contains(settings.Accepted, symptom+":"+route)
+	version := s.current.Load().program.Version()
+	report := func(o *donav1.RouteOpinions) {
+		o.Route = route
+		s.client.reporter.Opinion(s.name, settings.CanaryVariant, version, o)
+	}
+	switch {
+	case !h.compared:
+		return resp
+	case succeeded(resp):
+		report(&donav1.RouteOpinions{Normal: 1})
+		return resp
+	case symptom == "", accepted, !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
+		return resp
+	}
+	pick, found := h.pickVariant(req.Context(), false, func(variant string) bool { return variant == settings.StableVariant })
+	if !found {
+		return resp
+	}
+	h.askedStable = true
+	other, err := h.sendCopy(base, req, pick)
+	switch {
+	case req.Context().Err() != nil: // the visitor has left
+	case err != nil, other.StatusCode >= http.StatusInternalServerError:
+		report(&donav1.RouteOpinions{Agreed: 1, StableFailed: 1})
+	case !succeeded(other):
+		report(&donav1.RouteOpinions{Agreed: 1})
+	default:
+		report(&donav1.RouteOpinions{Differed: 1, Code: strconv.Itoa(resp.StatusCode)})
+		if replace {
+			resp, other = other, resp
+			h.endpoint = pick.Endpoint
+		}
+	}
+	if other != nil {
+		closeBody(other.Body)
+	}
+	return resp
+}
+
+// sendCopy makes one attempt while the canary's response is still open, so it has its own context.
+func (h *hop) sendCopy(base http.RoundTripper, req *http.Request, pick Pick) (*http.Response, error) {
+	ctx, cancel := context.WithCancel(req.Context())
+	defer time.AfterFunc(copyTimeout, cancel).Stop()
+	a := newAttempt(h, req.WithContext(ctx))
+	a.pick, a.isCopy = pick, true
+	resp, _, err := a.send(base, req.Body)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	resp.Body = cancelOnClose{resp.Body, cancel}
+	return resp, nil
+}
+
+type cancelOnClose struct {
+	io.ReadCloser
+	cancel context.CancelFunc
+}
+
+func (b cancelOnClose) Close() error {
+	defer b.cancel()
+	return b.ReadCloser.Close()
+}
