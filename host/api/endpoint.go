@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/dodona-project/dodona/host/identity"
@@ -20,6 +19,8 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/internal/safepath"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // endCap bounds the transaction that gives a lease up: the stream's own context
@@ -150,6 +151,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"region", limits.OptionalName(b.Region)},
 		{"zone", limits.OptionalName(b.Zone)},
 		{"release_id", checkRelease(b)},
+		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 	} {
 		if err := refusal.Check(c.field, c.err); err != nil {
 			return err

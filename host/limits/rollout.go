@@ -24,8 +24,8 @@ type RolloutSetting struct {
 	Key   string // under "rollout" in a service file
 	Flag  string // of dona rollout start and dona deploy start; empty if only files have the setting
 
-	// Value points to the field. The CLI, service files and the host handle *bool, *uint32,
-	// **uint32, *float64 and *[]string by type, and steps, routes, gate and max_error by Key.
+	// Value points to the field. The CLI, service files and the host handle *bool, **bool,
+	// *uint32, **uint32, *float64 and *[]string by type, and steps, routes, gate and max_error by Key.
 	Value    any
 	Unit     time.Duration // of the field, if it is a duration
 	Min, Max float64       // in the field's unit, or the length of a list; Min is for *float64
@@ -45,7 +45,7 @@ type RolloutSetting struct {
 // To add a setting, add its field to StartRolloutRequest and a row here, and use it in
 // host/rollout. TestFlagsAndFilesGiveTheSameRequest then asks for an example value.
 func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
-	const maxStatuses = 32
+	const maxStatuses, maxPaths = 32, 32
 	return []RolloutSetting{{
 		Field: "auto", Key: "auto", Value: &r.Auto,
 		Description: "Roll out each new variant when it registers.",
@@ -73,6 +73,18 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Field: "evidence_wait_seconds", Key: "evidence_wait", Flag: "evidence-wait", Value: &r.EvidenceWaitSeconds, Unit: time.Second, Max: MaxStepSeconds, Default: "10m",
 		Usage:       "how much longer than its duration a step of --gate compare waits for more evidence; custom steps wait only if you set it",
 		Description: "How much longer than its duration a step of the compare gate waits for more evidence. Default: %s with the default steps; custom steps wait only if you set it.",
+	}, {
+		Field: "rehearse", Key: "rehearse", Flag: "rehearse", Value: &r.Rehearse,
+		Usage:       "compare the responses of both variants to safe GET requests, before the canary gets traffic and when it fails a visitor",
+		Description: "Compare the responses of both variants to safe GET requests, before the canary gets traffic and when it fails a visitor. If omitted, the stored value is kept.",
+	}, {
+		Field: "rehearse_paths", Key: "rehearse_paths", Flag: "rehearse-path", Value: &r.RehearsePaths, Max: maxPaths,
+		Usage:       "paths or URLs that the rehearsal requests, besides / and the pages that proxies remember",
+		Description: "Paths or URLs that the rehearsal requests, besides / and the pages that proxies remember.",
+	}, {
+		Field: "rehearse_exclude", Key: "rehearse_exclude", Flag: "rehearse-exclude", Value: &r.RehearseExclude, Max: maxPaths, Safeguard: true,
+		Usage:       "paths that Dodona never requests or repeats, including those below them",
+		Description: "Paths that Dodona never requests or repeats, including those below them.",
 	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
 		Usage:       "the service gets no requests: decide on queries or approvals, or with --gate compare on health alone",
@@ -171,6 +183,9 @@ func RolloutDetail(r *donav1.StartRolloutRequest) map[string]string {
 		switch p := s.Value.(type) {
 		case *[]string:
 			detail[s.Field] = strings.Join(*p, ",")
+			if p == &r.RehearsePaths || p == &r.RehearseExclude { // they may be long, or confidential
+				detail[s.Field] = strconv.Itoa(len(*p))
+			}
 		case *[]*donav1.Route: // the prefixes could exceed the size of an entry
 			for _, route := range *p {
 				detail[s.Field] = strings.TrimPrefix(detail[s.Field]+","+route.GetName(), ",")

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -30,6 +31,22 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 		}
 	}
 	return refusal.Check("variant", limits.OptionalName(req.GetVariant()))
+}
+
+// namedDifferences returns the valid names that the plugin of a deciding check gave its breach.
+func (c Check) namedDifferences() []string {
+	if c.Verdict != Breach || c.advisory {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(c.Result.Took.Differences), func(name string) bool { return comparison.CheckDifference(name) != nil })
+}
+
+// differencesOf names what a plugin found in a rollout, or else what the compare gate did.
+func differencesOf(r *statev1.Rollout) []string {
+	if named := r.GetBreachDifferences(); len(named) > 0 {
+		return named
+	}
+	return withoutEmpty([]string{differenceOf(r)})
 }
 
 // differenceOf names what looks worse in a live rollout, or what the compare gate rolled back.
@@ -60,18 +77,19 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if variant != r.GetSpec().GetCanaryVariant() {
 		r = nil
 	}
-	added, found, phase := req.GetDifferences(), differenceOf(r), phaseOf(r.GetState())
+	added, found, phase := req.GetDifferences(), differencesOf(r), phaseOf(r.GetState())
+	compares := comparison.Selected(r.GetSpec()) || r.GetSpec().GetRehearse()
 	switch {
 	case variant == "", req.GetVariant() == "" && phase == Promoted:
 		return precondition("variant", "is required, because service %s has no release in progress or rolled back", service)
-	case phase.Live() && !comparison.Selected(r.GetSpec()):
+	case phase.Live() && !compares:
 		return precondition("variant", "is %s, whose rollout does not use the compare gate", limits.Quote(variant))
 	case phase.Live() && r.GetDeferred() != 0:
 		return precondition("variant", "is %s, whose rollback is deferred: try again when it has completed", limits.Quote(variant))
-	case len(added) == 0 && found == "":
+	case len(added) == 0 && len(found) == 0:
 		return precondition("differences", "is empty, and the newest rollout found no difference in %s: name one, or use dona rollout lift after another kind of rollback", limits.Quote(variant))
 	case len(added) == 0:
-		added = []string{found}
+		added = found
 	}
 	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(accepted, added))))
 	if len(all) > maxDifferences {
@@ -84,13 +102,38 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if err := c.o.Audit.Append(tx, service, audit.Entry{Kind: "difference.accept", Actor: actor, Detail: detail}); err != nil {
 		return err
 	}
+	stillDiffers := len(found) == 0 || slices.ContainsFunc(found, func(name string) bool { return !comparison.Covers(all, name) })
 	switch {
 	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted): // the counts so far include the difference
-		return cmp.Or(tx.Delete(calls.ComparisonKey(service, r.GetId())), tx.Delete(runKey(service, verdict.PlanOf(r.GetSpec()).ComparisonQuery())))
-	case phase == RolledBack && comparison.Covers(all, found):
+		return c.compareAgain(tx, service, r)
+	case phase == RolledBack && !stillDiffers:
 		return c.retryAccepted(tx, actor, service, variant)
 	}
 	return nil
+}
+
+// compareAgain discards the comparison of a live rollout, and a rehearsal that it still waits for.
+func (c *Controller) compareAgain(tx store.Tx, service string, r *statev1.Rollout) error {
+	keys := []string{calls.ComparisonKey(service, r.GetId())}
+	for i, q := range r.GetSpec().GetAnalysis() {
+		if comparison.IsGate(q) || rehearsal.IsCheck(q) && !running(r) {
+			keys = append(keys, runKey(service, i))
+		}
+	}
+	for _, key := range keys {
+		if err := tx.Delete(key); err != nil {
+			return err
+		}
+	}
+	if plane, ok := c.o.Service.(republisher); ok && r.GetSpec().GetRehearse() {
+		return plane.Republish(tx, service) // proxies must stop repeating the accepted requests
+	}
+	return nil
+}
+
+// republisher is the optional part of a Service that sends its callers a new snapshot.
+type republisher interface {
+	Republish(tx store.Tx, service string) error
 }
 
 func (c *Controller) retryAccepted(tx store.Tx, actor, service, variant string) error {

@@ -66,7 +66,7 @@ func (a *overPlugins) Evaluate(ctx context.Context, provider string, req *plugin
 	return Measurement{
 		Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
 		State: m.State, RetryAfter: m.RetryAfter, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
-		failed: m.Failed, privateState: m.PrivateState,
+		failed: m.Failed, privateState: m.PrivateState, Differences: m.Differences,
 	}, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -84,7 +85,7 @@ func (q Query) bound() string {
 		return "at least " + number(q.Min)
 	case q.HasMax:
 		return "at most " + number(q.Max)
-	case q.Name == comparison.CheckName:
+	case q.Name == comparison.CheckName, q.Name == rehearsal.CheckName:
 		return "no worse than stable"
 	default:
 		return "set by the provider"
@@ -126,6 +127,8 @@ type Measurement struct {
 	Plugin  string // who answered, for the audit entry: name,
 	Version string // version
 	Digest  string // and hash of the binary; may be empty
+
+	Differences []string // that a breach names, for dona rollout accept
 
 	failed       bool // the plugin or its backend failed
 	privateState bool // State must not be stored

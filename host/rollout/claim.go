@@ -59,7 +59,7 @@ func resultOf(run *statev1.QueryRun, now time.Time) (r Result) {
 			summary: m.Assessment,
 			Took: Measurement{
 				Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,
-				State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest,
+				State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest, Differences: m.Differences,
 			},
 		}
 	}
@@ -84,6 +84,7 @@ func (r Result) stored(last *statev1.QueryResult) *statev1.QueryResult {
 		HostId: r.host, StepIndex: uint32(r.Step), BeganMs: units.ToMS(r.Began), BeganUnixMs: units.ToMS(r.Wall),
 		Verdict: donav1.Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: text.Line(m.Detail), Evidence: m.Evidence,
 		State: m.State, Plugin: m.Plugin, Version: m.Version, Digest: m.Digest, Values: r.extendRange(last), Assessment: r.summary,
+		Differences: m.Differences,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -20,6 +21,7 @@ import (
 // yet expanded. If the canary is being rolled out, that is the current step, and otherwise the
 // last minute. The variant that serves stands in for one that spec does not name.
 func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRequest) (requests []*pluginv1.EvaluateRequest, err error) {
+	spec = rehearsal.WithCheck(spec)
 	var current statev1.Rollout
 	serving, err := c.servingVariant(tx, spec.Service)
 	if err := cmp.Or(err, rollouts.LoadOptional(tx, rollouts.Key(spec.Service), &current)); err != nil {
@@ -41,6 +43,10 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 		return nil, err
 	}
 	shared, err := c.stepRequest(tx, spec.Service, r, counts)
+	if err != nil {
+		return nil, err
+	}
+	shared.Rehearsal, err = rehearsalInput(tx, spec.Service, spec)
 	canary, canaryErr := c.variants.Addresses(tx, spec.Service, r.Spec.CanaryVariant)
 	stable, stableErr := c.variants.Addresses(tx, spec.Service, r.Spec.StableVariant)
 	shared.DryRun, shared.CanaryAddresses, shared.StableAddresses = true, canary, stable

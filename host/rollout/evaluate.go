@@ -196,6 +196,9 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 		if req.StableAddresses, err = c.variants.Addresses(tx, key.service, plan.Stable); err != nil {
 			return nil, err
 		}
+		if req.Rehearsal, err = rehearsalInput(tx, key.service, r.GetSpec()); err != nil {
+			return nil, err
+		}
 	}
 	// Open streams count as served requests, unless they would hide failures.
 	if w := req.Canary; q.GetProvider() == verdict.SequentialProvider && (tally.Rate{Bad: w.Errors, Total: w.Requests}).Value() <= plan.rules().ErrorLimit() {

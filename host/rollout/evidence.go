@@ -2,12 +2,14 @@ package rollout
 
 import (
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -77,6 +79,9 @@ func (s State) input(e Evidence, now time.Time) *verdict.Input {
 	}
 	if i := in.Plan.ComparisonQuery(); i >= 0 && i < len(e.Results) {
 		in.Comparison = e.Results[i].comparison(s.Plan.Queries[i], now)
+	}
+	if i := slices.IndexFunc(s.Plan.spec.GetAnalysis(), rehearsal.IsCheck); i >= 0 && i < len(e.Results) {
+		in.Rehearsal = e.Results[i].rehearsal()
 	}
 	return in
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -98,7 +99,7 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 		}
 		c := q.judge(r, s.ID, s.Step, now)
 		gate, isGate := in.GateCheck(i, c.rule())
-		c.effects.Difference = gate.Difference
+		c.effects.Difference = cmp.Or(gate.Difference, cmp.Or(c.namedDifferences()...))
 		switch left := s.delayLeft(q, now); {
 		case q.gatesTraffic() && s.inStep() && c.Verdict != Pass:
 			c = c.with(Pass, "skipped by an operator")

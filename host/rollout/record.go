@@ -122,6 +122,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
 		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
+		r.BreachDifferences = nil
 	}
 	if len(d.Checks) > 0 && len(r.AnalysisState) != len(n.Plan.Queries) {
 		r.AnalysisState = make([][]byte, len(n.Plan.Queries))
@@ -135,6 +136,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 			c.runningSince, c.Detail = time.Time{}, "cancelled, because the rollout ended"
 		}
 		r.Analysis = append(r.Analysis, c.proto())
+		r.BreachDifferences = append(r.BreachDifferences, c.namedDifferences()...)
 		r.AnalysisBeganMs = append(r.AnalysisBeganMs, units.ToMS(c.Result.Began))
 		// A step that has measured nothing yet keeps the state of the one before.
 		if state := c.Result.Took.State; !c.Result.Began.IsZero() {

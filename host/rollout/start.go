@@ -26,6 +26,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -93,6 +94,7 @@ func (c *Controller) prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if err := CheckStart(req); err != nil {
 		return nil, err
 	}
+	req = rehearsal.WithCheck(req)
 	away, err := c.checkProviders(ctx, req)
 	if err != nil {
 		return nil, err

@@ -78,7 +78,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if s.Phase == Progressing {
 		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
 	}
-	st.Difference = differenceOf(r)
+	st.Difference = cmp.Or(differencesOf(r)...)
 	unreported := st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0
 	evaluating := s.inStep() && s.deferred == 0
 	if st.Alarm != "" && evaluating && unreported {

@@ -89,6 +89,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if next.watched != nil {
 		next.watched.Config.CookieKey = next.Config.CookieKey
 		next.watched.Config.UpstreamTimeoutMs = next.Config.UpstreamTimeoutMs
+		next.watched.Config.Rehearsal = next.Config.Rehearsal
 		next.watched.seal()
 	}
 	return next, nil
@@ -99,7 +100,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service)}
+	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service)}
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
@@ -160,7 +161,7 @@ func messages[M proto.Message](items []*item[M]) []M {
 
 func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config := s.Config
-	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service)); err != nil {
+	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead
@@ -173,6 +174,10 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err
 	}
 	config.Weights = weights.Weights
+	config.Rehearsal, err = rehearsalSettings(tx, service, weights.Weights)
+	if err != nil {
+		return err
+	}
 	policy, err := p.Policy(tx, service)
 	if err != nil {
 		return err
@@ -256,7 +261,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 		Unchanged: &donav1.ConfigSnapshot{
 			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
-			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs,
+			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs, Rehearsal: config.Rehearsal,
 		},
 	}, nil
 }

@@ -49,6 +49,11 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 			return err
 		}
 	}
+	if beat.Rehearse {
+		if err := p.defaultToRehearsal(tx, lease, beat.RehearseUrl); err != nil {
+			return err
+		}
+	}
 	next := &statev1.EndpointState{
 		Endpoint: &donav1.Endpoint{
 			Id: beat.EndpointId, Address: beat.Address, Variant: beat.Variant, Region: beat.Region, Zone: beat.Zone,

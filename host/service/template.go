@@ -29,6 +29,9 @@ func (p *Plane) RolloutTemplate(tx store.ReadTx, service string) (*donav1.StartR
 // PutRolloutTemplate replaces the template, or deletes it if it is nil. The caller
 // writes the audit entry.
 func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1.StartRolloutRequest) error {
+	if err := p.noteRehearsalChange(tx, service, template); err != nil {
+		return err
+	}
 	if template == nil {
 		return tx.Delete(templateKey(service))
 	}

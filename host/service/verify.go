@@ -4,12 +4,13 @@ import (
 	"errors"
 	"fmt"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/state/flaghistory"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Verify reads every record that shapes the snapshot of a service and says which do
@@ -31,7 +32,7 @@ func (p *Plane) Verify(tx store.ReadTx, service string) (records int, problems [
 		quarantineKey(service): new(statev1.Quarantine), policyKey(service): new(statev1.Policy),
 		planKey(service): new(statev1.PlanState), planningKey(service): new(statev1.Planning), zonesKey(service): new(statev1.CallerZones),
 		sharedKey(service): new(statev1.SharedState), templateKey(service): new(donav1.StartRolloutRequest),
-		variantsKey(service): new(statev1.VariantHistory),
+		variantsKey(service): new(statev1.VariantHistory), pages.Key(service): new(statev1.RememberedPages),
 	} {
 		v.read(key, m)
 	}

@@ -55,7 +55,7 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	}
 	p.lintChecks()
 	desired := *p.resolveFlags()
-	p.rollout = p.resolveGate()
+	p.rollout = p.resolveTemplate()
 	p.lintSteps(p.rollout)
 	desired.rollout = p.rollout
 	// The host sets this for new services, so a file that omits it has not drifted.

@@ -10,6 +10,18 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+// resolveTemplate is resolveGate that also keeps a stored rehearse setting. dona run may have set
+// that, so a file that omits it has not drifted.
+func (p *plan) resolveTemplate() *donav1.StartRolloutRequest {
+	template, stored := p.resolveGate(), p.base.template
+	if template == nil || stored == nil || template.Rehearse != nil {
+		return template
+	}
+	template = proto.CloneOf(template)
+	template.Rehearse = stored.Rehearse
+	return template
+}
+
 // resolveGate returns the document's rollout template, which may be nil. A template that
 // selects no gate keeps a stored compare gate, unless that would make it invalid.
 func (p *plan) resolveGate() *donav1.StartRolloutRequest {

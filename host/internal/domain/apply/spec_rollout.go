@@ -109,6 +109,8 @@ func settingCodec(s limits.RolloutSetting, index int) codec {
 	switch p := s.Value.(type) {
 	case *bool:
 		return boolean(p)
+	case **bool:
+		return optional(p, boolean)
 	case *uint32:
 		c = integer(p)
 	case **uint32:

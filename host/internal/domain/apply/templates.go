@@ -42,7 +42,7 @@ func (a *Applier) Templates(ctx context.Context, caller Caller, files []*donav1.
 			return nil, err
 		}
 		stored, desired := p.base.spec(), *p.base.spec()
-		p.rollout = p.resolveGate()
+		p.rollout = p.resolveTemplate()
 		desired.rollout = p.rollout
 		p.compare(stored, &desired)
 		req := proto.CloneOf(cmp.Or(p.template(stored), defaultTemplate()))

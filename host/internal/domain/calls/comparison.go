@@ -42,13 +42,15 @@ func LoadComparison(tx store.ReadTx, service string, r *statev1.Rollout, wall ti
 // FinishComparison keeps only the summary of a rollout that has ended, without client hashes.
 func FinishComparison(tx store.Tx, service string, r *statev1.Rollout, wall time.Time) error {
 	summary, err := LoadComparison(tx, service, r, wall)
-	if summary == nil {
+	if err != nil {
 		return err
 	}
-	if rollouts.Promoted(r) {
-		if err := rollouts.SaveAccepted(tx, service, r.GetSpec().GetCanaryVariant(), nil); err != nil {
-			return err
-		}
+	compares := summary != nil || r.GetSpec().GetRehearse()
+	if compares && rollouts.Promoted(r) {
+		err = rollouts.SaveAccepted(tx, service, r.GetSpec().GetCanaryVariant(), nil)
+	}
+	if err != nil || summary == nil {
+		return err
 	}
 	return store.Save(tx, ComparisonKey(service, r.GetId()), &statev1.ComparisonState{Final: summary})
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/internal/querylint"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/replay"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
@@ -148,7 +149,8 @@ func (o *operation) auditNamed(ctx context.Context, actor string, checks []*plug
 
 // requireNamed returns an error for a check that may have side effects and was not named.
 func (o *operation) requireNamed(q *donav1.AnalysisQuery) error {
-	if (q.Provider == "exec" || q.Provider == "webhook" || runsOnce(q)) && !slices.Contains(o.run, q.Name) {
+	hasEffects := q.Provider == "exec" || q.Provider == "webhook" || runsOnce(q)
+	if hasEffects && !rehearsal.IsCheck(q) && !slices.Contains(o.run, q.Name) {
 		return fmt.Errorf("it may have side effects; to call it, add --run %s", q.Name)
 	}
 	return nil
@@ -217,6 +219,9 @@ func expand(req *pluginv1.EvaluateRequest) map[string]string {
 }
 
 func (o *operation) addReplay(ctx context.Context, service string, q *donav1.AnalysisQuery) error {
+	if rehearsal.IsCheck(q) { // it requires running endpoints
+		return nil
+	}
 	records, err := o.Records(ctx, service)
 	if err != nil {
 		return err

@@ -24,6 +24,7 @@ type serviceItems struct {
 	applied   []*donav1.AppliedConfig
 	decisions []*donav1.AuditEvent
 	problems  *donav1.RoutingProblems
+	rehearsal *donav1.RehearsalReport
 
 	total     uint32 // items, including invalid ones
 	invalid   uint32
@@ -108,6 +109,12 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 			s.problems = p
 		}
 	}
+	for _, r := range b.Rehearsals { // likewise
+		if max(len(r.GetPages()), len(r.GetOpinions())) <= maxRehearsalItems {
+			selectService(r.GetService())
+			s.rehearsal = r
+		}
+	}
 	for i, e := range b.Audits {
 		if accept(e.GetService(), e.GetUnixMs(), validDecision(e), true) {
 			s.decisions = appendItem(s.decisions, b.Audits, i)
@@ -158,6 +165,9 @@ func decisionOf(e *donav1.AuditEvent) decision {
 	}
 	return d
 }
+
+// maxRehearsalItems limits each list of a RehearsalReport.
+const maxRehearsalItems = 64
 
 // maxRouteLen is the limit of CallOutcome.route, in bytes.
 const maxRouteLen = 256

@@ -107,6 +107,9 @@ func CheckBatch(b *donav1.StatsBatch) error {
 	if n := len(b.RoutingProblems); n > limits.StatsItems {
 		return refusal.Field("routing_problems", "has %d items: the limit is %d per batch", n, limits.StatsItems)
 	}
+	if n := len(b.Rehearsals); n > limits.StatsItems {
+		return refusal.Field("rehearsals", "has %d items: the limit is %d per batch", n, limits.StatsItems)
+	}
 	if err := refusal.Check("caller_zone", limits.OptionalName(b.CallerZone)); err != nil {
 		return err
 	}

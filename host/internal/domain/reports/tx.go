@@ -6,14 +6,15 @@ import (
 	"slices"
 	"strconv"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // reportTx is one run of the transaction that counts a group of reports.
@@ -178,7 +179,13 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			kept.exposures = nil
 		}
 	}
-	if t.rollouts != nil && len(items.open) > 0 && (r.by.Service == "" || s.countsCaller(r.by.Service)) {
+	counted := r.by.Service == "" || s.countsCaller(r.by.Service)
+	if items.rehearsal != nil && counted && !seen.Ignored {
+		if err := t.countRehearsal(items.rehearsal); ignoreDamage(err) != nil {
+			return err
+		}
+	}
+	if t.rollouts != nil && len(items.open) > 0 && counted {
 		if err := t.rollouts.ReportOpen(t.tx, items.service, r.by.Name(r.id), items.open); errors.Is(err, store.ErrDamaged) {
 			r.result.dropped += uint32(len(items.open))
 		} else if err != nil {
@@ -192,6 +199,14 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 	dropped, err := t.writeStats(t.tx, items.service, kept)
 	r.result.dropped += dropped
 	return err
+}
+
+func (t *reportTx) countRehearsal(r *donav1.RehearsalReport) error {
+	wall := t.o.Wall()
+	if err := calls.AddOpinions(t.tx, r, wall); err != nil || t.storeFull {
+		return err
+	}
+	return pages.Remember(t.tx, r.Service, r.Pages, wall)
 }
 
 func ofKnownVariants(head *statev1.ServiceHead, calls []*donav1.CallOutcome) []*donav1.CallOutcome {

@@ -145,7 +145,7 @@ func (in *Input) explicitLimits() Check {
 	case c.Verdict != Pass:
 	case short > 0 && !p.noStepMinimum:
 		c = c.with(Missing, "requests: have %d, need %d: need %d more", in.Counts.Total, p.Limit.minimum(), short)
-	case in.Interrupted && in.lastStep():
+	case in.Interrupted && in.lastStep() && in.Rehearsal.Pages == 0:
 		c = c.with(Missing, "no requests reported since the control plane outage")
 	}
 	return in.waiveAtZero(c)

@@ -59,11 +59,16 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	}
 	a, lacking, expired := in.Comparison, in.requestsLacking(), in.Dwell >= in.Plan.evidenceWait()
 	wantsMore := !expired && in.wantsMoreEvidence() && in.evidenceGathered() < 1
+	awaitsVisitors := in.Rehearsal.Pages > 0 && a.Requests == 0
 	switch {
 	case in.investigates():
 		c = c.waitingFor("checking a possible difference: %s", c.Detail)
 	case a.Concern >= comparison.Likely:
 		c = c.with(Missing, "a difference is likely, but not proven: %s; %s", c.Detail, in.Plan.acceptAdvice())
+	case in.rehearsalSuffices():
+		c = c.with(Pass, "%s", a.Coverage)
+	case lacking > 0 && awaitsVisitors:
+		c = c.waitingFor("no requests yet; the rehearsal passed, and is enough if none arrive")
 	case lacking > 0 && a.Requests == 0 && in.Counts.Total > 0:
 		c = c.with(Missing, "no requests to compare yet; a request does not count if a flag or a failover chose its variant")
 	case lacking > 0 && a.Requests == 0:
@@ -155,7 +160,7 @@ func (t Traffic) stableHangs() bool {
 func (in *Input) requestsLacking() uint64 {
 	served, inStep := in.Comparison.Compared, in.Counts.Total-in.Counts.Bad
 	switch {
-	case in.Plan.Spec.GetNoTraffic(), in.Step > in.Plan.evidenceStep() && !in.ControlSplit:
+	case in.Plan.Spec.GetNoTraffic(), in.Step > in.Plan.evidenceStep() && !in.ControlSplit, in.rehearsalSuffices():
 		return 0
 	case in.ControlSplit:
 		served = min(served, inStep)
@@ -203,7 +208,11 @@ func (in *Input) TimeToPromotion() time.Duration {
 			duration = max(duration, min(wanted, limit))
 		}
 		if step == evidenceStep {
-			duration = max(duration, timeFor(float64(in.requestsLacking()), a.Requests))
+			required := timeFor(float64(in.requestsLacking()), a.Requests)
+			if in.Rehearsal.Pages > 0 {
+				required = min(required, limit)
+			}
+			duration = max(duration, required)
 		}
 		left += duration
 	}

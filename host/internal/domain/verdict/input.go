@@ -16,6 +16,7 @@ type Input struct {
 	Traffic    Traffic
 	Fleet      Fleet
 	Comparison Comparison // zero unless the gate is Compare
+	Rehearsal  Rehearsal
 	Now        time.Time
 }
 

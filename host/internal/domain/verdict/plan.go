@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -106,7 +107,8 @@ func TestsErrorLimit(q *donav1.AnalysisQuery) bool {
 // DecidesWithoutTraffic reports whether a rollout has a check or an approval that needs no requests.
 func DecidesWithoutTraffic(spec *donav1.StartRolloutRequest) bool {
 	decides := func(q *donav1.AnalysisQuery) bool {
-		return !q.GetAdvisory() && !IsSequential(q) && !comparison.IsGate(q)
+		builtIn := IsSequential(q) || comparison.IsGate(q) || rehearsal.IsCheck(q) // a rehearsal may compare nothing
+		return !q.GetAdvisory() && !builtIn
 	}
 	return slices.ContainsFunc(spec.GetAnalysis(), decides) || slices.ContainsFunc(spec.GetSchedule(), (*donav1.RolloutStep).GetApproval)
 }

@@ -20,6 +20,9 @@ func (in *Input) BreachReason(index int, c Check) string {
 	if index == in.Plan.ComparisonQuery() { // its detail is a complete sentence
 		return reason
 	}
+	if c.Difference != "" {
+		reason += "; " + in.Plan.acceptAdvice()
+	}
 	return c.Name + ": " + reason
 }
 
@@ -69,16 +72,26 @@ func (in *Input) reportedBy(c Check) string {
 
 // PromotionReason says what a promotion rests on. unverified means that too little was measured.
 func (in *Input) PromotionReason() (reason string, unverified bool) {
+	reason, unverified = in.trafficReason()
+	if in.Rehearsal.Detail != "" {
+		reason += "; rehearsal: " + in.Rehearsal.Detail
+	}
+	return reason, unverified
+}
+
+func (in *Input) trafficReason() (reason string, unverified bool) {
 	const passed = "all steps completed and passed their checks"
 	p, a, streams := in.Plan, in.Comparison, in.Traffic.CanaryOpen.Streams()
 	noTraffic := p.Spec.GetNoTraffic()
+	rehearsed := in.Rehearsal.Pages > 0
 	pastEvidenceStep := !noTraffic && !in.gathersEvidence() && !in.Fleet.StableDown
+	unchecked := !rehearsed && !DecidesWithoutTraffic(p.Spec)
 	switch {
 	case !p.comparisonDecides():
 		return passed, false
-	case noTraffic && a.Compared < p.Limit.minimum() && !DecidesWithoutTraffic(p.Spec):
+	case noTraffic && a.Compared < p.Limit.minimum() && unchecked:
 		return "promoted on health checks alone, because no_traffic is set", true
-	case pastEvidenceStep && a.Compared+streams < p.Limit.minimum(): // an operator skipped that step
+	case pastEvidenceStep && !rehearsed && a.Compared+streams < p.Limit.minimum(): // an operator skipped that step
 		return "promoted with too little evidence: " + a.Coverage, true
 	case a.Concern != comparison.NoConcern:
 		return fmt.Sprintf("%s: %s; not proven: %s", passed, a.Coverage, a.Detail), false
@@ -88,10 +101,13 @@ func (in *Input) PromotionReason() (reason string, unverified bool) {
 	return passed + ": " + a.Coverage, false
 }
 
-// Warnings describes the settings that harm the users of a live rollout.
-func (in *Input) Warnings() []string {
-	if !in.Traffic.PagesWithoutSticky || in.Fleet.Update != nil { // a joined proxy has no such flag
-		return nil
+// Warnings describes what weakens a live rollout, or harms its users.
+func (in *Input) Warnings() (warnings []string) {
+	if r := in.Rehearsal; r.Pages == 0 && r.Detail != "" {
+		warnings = append(warnings, "the rehearsal is no evidence, because "+r.Detail)
 	}
-	return []string{"browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; add --sticky to dona proxy"}
+	if !in.Traffic.PagesWithoutSticky || in.Fleet.Update != nil { // a joined proxy has no such flag
+		return warnings
+	}
+	return append(warnings, "browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; add --sticky to dona proxy")
 }

@@ -81,6 +81,17 @@ func route(name string, canaryErrors, stableErrors uint64) func(*Input) {
 	}
 }
 
+var fewRequests = Summary{Assessment: comparison.Assessment{Requests: 4, Compared: 1}}
+
+// rehearsed has spent some time in the step after a rehearsal, without other evidence.
+func rehearsed(elapsed time.Duration, evidence Summary) func(*Input) {
+	return func(in *Input) {
+		in.serve(nil, nil)
+		in.Rehearsal.Pages, in.Comparison.Summary = 3, evidence
+		in.Dwell, in.FirstStepStarted = elapsed, now.Add(-elapsed)
+	}
+}
+
 func unchanged(*Input) {}
 
 // notApplied stands for the verdict of a rule that has nothing to report.
@@ -284,6 +295,11 @@ func TestCompareRules(t *testing.T) {
 			{"it stopped twice", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 2}), Breach, "stopped both times that v2 got no traffic"},
 		},
 		"evidence step": {
+			{"rehearsed, and no requests yet", "", rehearsed(time.Minute, Summary{}), Missing, "the rehearsal passed"},
+			{"rehearsed, and idle", "", rehearsed(2*time.Minute, Summary{}), Pass, ""},
+			{"rehearsed, with few requests", "", rehearsed(10*time.Minute, fewRequests), Missing, "no difference so far"},
+			{"rehearsed, after the wait", "", rehearsed(11*time.Minute, fewRequests), Pass, ""},
+			{"rehearsed, but requests failed", "", rehearsed(11*time.Minute, Summary{Assessment: fewRequests.Assessment, MostlyFailed: true}), Missing, "too little traffic"},
 			{"enough", "", unchanged, Pass, "no worse than v1"},
 			{"a fix for an outage", "", serving(calls(0, 1000), calls(900, 1000)), Pass, ""},
 			{"gathering during an outage", "", func(in *Input) {

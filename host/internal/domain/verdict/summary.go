@@ -16,6 +16,8 @@ type Summary struct {
 	Accepted []string `json:"accepted,omitempty"` // differences that are not compared
 	// WorstRoutes names the route on which stable has each symptom most often.
 	WorstRoutes map[string]string `json:"worst_routes,omitempty"`
+	// MostlyFailed means that most of the canary's requests failed, at twice stable's rate or more.
+	MostlyFailed bool `json:"mostly_failed,omitempty"`
 	// Unsampled has the failures of both variants if no caller reports samples, and is otherwise nil.
 	Unsampled *tally.Rates `json:"unsampled,omitempty"`
 }
@@ -23,7 +25,7 @@ type Summary struct {
 // Summarize describes a request to the plugin. If the plugin passed it, nothing is suspected.
 func Summarize(req *pluginv1.EvaluateRequest, passed bool) Summary {
 	c := req.GetComparison()
-	s := Summary{Accepted: c.GetAccepted(), WorstRoutes: worstRoutes(c)}
+	s := Summary{Accepted: c.GetAccepted(), WorstRoutes: worstRoutes(c), MostlyFailed: mostlyFailed(c.GetAll()) || mostlyFailed(c.GetUnidentified())}
 	if passed {
 		s.Assessment = comparison.Measure(c, req.GetStableVariant())
 	} else {
@@ -46,6 +48,11 @@ func worstRoutes(c *donav1.Comparison) map[string]string {
 		}
 	}
 	return routes
+}
+
+func mostlyFailed(t *donav1.ComparedTraffic) bool {
+	canary := failuresOf(t.GetCanary()).Value()
+	return canary > 0.5 && canary >= 2*failuresOf(t.GetStable()).Value()
 }
 
 func failuresOf(c *donav1.Cohort) tally.Rate {

@@ -1,6 +1,7 @@
 package verdictsim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"hash/crc32"
@@ -27,13 +28,15 @@ const (
 	holding    = donav1.RolloutStatus_STATE_HOLDING
 )
 
-// rows are the conditions of the benchmark. divisor reduces the number of runs.
+// rows are the conditions of the benchmark. divisor reduces the number of runs. Without a rate, a
+// row has that of the trace's log.
 var rows = []struct {
 	name string
 	scenario
 	divisor int
 }{
 	{"10 rps", scenario{rate: 10}, 1},
+	{"10 rps", scenario{rate: 10, rehearse: true}, 5},
 	{"10 rps", scenario{rate: 10, gate: "sequential"}, 20},
 	{"10 rps", scenario{rate: 10, gate: "threshold"}, 20},
 	{"10 rps", scenario{rate: 10, gate: fixedGate}, 20},
@@ -43,13 +46,19 @@ var rows = []struct {
 	{"0.1 rps", scenario{rate: 0.1}, 5},
 	{"1 rps, 8 clients", scenario{rate: 1, clients: 8}, 5},
 	{"0.1 rps, 8 clients", scenario{rate: 0.1, clients: 8}, 5},
+	{"real rate", scenario{}, 1},
+	{"real rate", scenario{rehearse: true}, 1},
 }
+
+// At a real rate, stable serves for this long before the rollout. Other traces have 3 requests a minute.
+const timeBeforeRealRate, defaultRealRate = 3 * time.Hour, 0.05
 
 // tally summarizes the rollouts of one row.
 type tally struct {
 	runs, rolledBack map[string]int // by kind of release
 	undecided        int            // good releases
 	grossRequests    []int
+	harmed           int // by all gross releases, until their verdict
 	promotionSeconds []int
 }
 
@@ -69,6 +78,9 @@ func (y *tally) add(t *testing.T, s *simulation) {
 		if y.runs[kind]++; status.State == rolledBack {
 			y.rolledBack[kind]++
 		}
+	}
+	if kind == gross {
+		y.harmed += s.harmed
 	}
 	right := kind == good && status.State == promoted || kind != good && status.State == rolledBack
 	switch record := s.latest().Record; {
@@ -90,7 +102,8 @@ func (y *tally) String() string {
 		}
 		return fmt.Sprint(values[len(values)/2])
 	}
-	return strings.Join([]string{share(good), fmt.Sprint(y.undecided), share(gross), share(total), share(subtle), median(y.grossRequests), median(y.promotionSeconds)}, " | ")
+	harmed := fmt.Sprintf("%.1f", float64(y.harmed)/float64(max(y.runs[gross], 1)))
+	return strings.Join([]string{share(good), fmt.Sprint(y.undecided), share(gross), share(total), share(subtle), median(y.grossRequests), harmed, median(y.promotionSeconds)}, " | ")
 }
 
 // TestBenchmark is make bench JOB=verdict. It is a test because virtual time requires one. Use
@@ -109,23 +122,32 @@ func TestBenchmark(t *testing.T) {
 		traces = append(traces, generate(*firstSeed))
 	}
 	table := "| Trace | Traffic | Gate | Good rolled back | Good undecided | Gross rolled back | Of those, total faults | Subtle rolled back " +
-		"| Canary requests until a gross fault is rolled back | Seconds to promote |\n" + strings.Repeat("|---", 10) + "|\n"
+		"| Canary requests until a gross fault is rolled back | Requests harmed per gross fault | Seconds to promote |\n" + strings.Repeat("|---", 11) + "|\n"
 	for _, trace := range traces {
 		for _, row := range rows {
 			c, y := row.scenario, &tally{runs: map[string]int{}, rolledBack: map[string]int{}}
 			if c.trace = trace; c.gate == "" {
 				c.gate = comparison.Gate
 			}
-			c.before = min(max(time.Duration(600/c.rate)*time.Second, 15*time.Second), 20*time.Minute)
+			if c.rate > 0 {
+				c.before = min(max(time.Duration(600/c.rate)*time.Second, 15*time.Second), 20*time.Minute)
+			}
+			gate := c.gate
+			if c.rehearse {
+				gate += " with rehearsal"
+			}
+			if c.rate == 0 {
+				c.rate, c.before = cmp.Or(realRates[trace.name], defaultRealRate), timeBeforeRealRate
+			}
 			for _, c.release = range releases {
 				for run := range uint64(max(1, *runs/row.divisor)) {
 					c.seed = (*firstSeed+run)<<32 | uint64(crc32.ChecksumIEEE([]byte(trace.name+row.name+c.release.name)))
-					name := fmt.Sprintf("%s/%s/%s/%s/%s/%d", trace.name, row.name, c.gate, c.release.kind, c.release.name, *firstSeed+run)
+					name := fmt.Sprintf("%s/%s/%s/%s/%s/%d", trace.name, row.name, gate, c.release.kind, c.release.name, *firstSeed+run)
 					t.Run(name, func(t *testing.T) { c.simulate(t, y.add) })
 				}
 			}
 			if len(y.runs) > 0 {
-				table += fmt.Sprintf("| %s | %s | %s | %s |\n", trace.name, row.name, c.gate, y)
+				table += fmt.Sprintf("| %s | %s | %s | %s |\n", trace.name, row.name, gate, y)
 			}
 		}
 	}

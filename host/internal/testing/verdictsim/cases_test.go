@@ -20,6 +20,7 @@ type exchange struct {
 	stream   bool // the response stays open until the client leaves
 	html     bool
 	location string
+	reached  string // the variant that got it first
 
 	canary    bool
 	lastPage  string        // the variant of the client's previous page
@@ -43,9 +44,10 @@ type release struct {
 	respond    func(*exchange)                                  // for both variants; may be nil
 	rewrite    func(r *request, page string, random *rand.Rand) // page is the variant of the client's last page
 
-	links     map[string]string // by variant: a file that a client loads after each page
-	noCookies bool              // the clients are programs that keep no cookies
-	scan      time.Duration     // how long a scanner runs, from the time of the incident
+	links        map[string]string // by variant: a file that a client loads after each page
+	wrongContent bool              // only a rehearsal can detect it
+	noCookies    bool              // the clients are programs that keep no cookies
+	scan         time.Duration     // how long a scanner runs, from the time of the incident
 }
 
 func onCanary(edit func(*exchange)) func(*exchange) {
@@ -134,4 +136,9 @@ var releases = []release{
 			x.status, x.location = 302, "/sign-in"
 		}
 	}},
+	{name: "error pages with status 200", kind: gross, wrongContent: true, respond: onCanary(func(x *exchange) {
+		if x.isPage() && x.status == 200 {
+			x.bytes = max(1, min(x.bytes, len(body))/10)
+		}
+	})},
 }

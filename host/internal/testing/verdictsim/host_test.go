@@ -3,6 +3,7 @@ package verdictsim
 import (
 	"context"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -49,21 +51,26 @@ func defaultRollout(gate string) *donav1.StartRolloutRequest {
 }
 
 // analyzer calls the plugins without their processes.
-type analyzer struct{}
+type analyzer struct{ application http.RoundTripper }
 
 func (analyzer) Validate(context.Context, string, *structpb.Struct) (bool, error) { return true, nil }
 
-func (analyzer) Evaluate(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) (m rollout.Measurement, err error) {
+func (a analyzer) Evaluate(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) (m rollout.Measurement, err error) {
 	var reply *pluginv1.EvaluateReply
 	switch provider {
 	case comparison.Provider:
 		reply, err = comparison.Evaluate(ctx, req)
+	case rehearsal.Provider:
+		reply = rehearsal.Evaluate(ctx, a.application, req)
 	case sequential.Name:
 		reply = sequential.Evaluate(sequential.Config{Limit: req.Query.Config.Fields["limit"].GetNumberValue()}, req)
 	default:
 		reply = fixedThresholds(req)
 	}
-	return rollout.Measurement{Verdict: rollout.Verdict(reply.GetVerdict()), Detail: reply.GetDetail(), Evidence: reply.GetEvidence(), State: reply.GetState()}, err
+	return rollout.Measurement{
+		Verdict: rollout.Verdict(reply.GetVerdict()), Detail: reply.GetDetail(), Evidence: reply.GetEvidence(), State: reply.GetState(),
+		Value: reply.GetValue(), HasValue: provider == rehearsal.Provider && reply.GetHasValue(), Differences: reply.GetDifferences(),
+	}, err
 }
 
 // fixedThresholds requires 99% success and a p99 of 500 ms at the end of each one-minute step.
@@ -102,11 +109,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newHost(t *testing.T, edit func(*donav1.CallOutcome)) *host {
+func newHost(t *testing.T, edit func(*donav1.CallOutcome), application http.RoundTripper) *host {
 	h := &host{t: t, store: embedded.OpenMemory(embedded.Options{}), listener: bufconn.Listen(1 << 16), edit: edit}
 	log := audit.New("example.org")
 	h.plane = service.New(h.store, log, "simulated")
-	h.rollouts = rollout.New(rollout.Options{Store: h.store, Service: h.plane, Audit: log, Analyzer: analyzer{}, HostID: "simulated",
+	h.rollouts = rollout.New(rollout.Options{Store: h.store, Service: h.plane, Audit: log, Analyzer: analyzer{application}, HostID: "simulated",
 		Changed: func(_ store.Tx, change rollout.Transition) error {
 			h.mu.Lock()
 			defer h.mu.Unlock()

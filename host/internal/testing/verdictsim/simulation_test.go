@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
 	"math/rand/v2"
@@ -40,6 +39,7 @@ type scenario struct {
 	rate      float64 // requests per second
 	clients   int     // the trace's clients are merged into this many; 0 = unchanged
 	notSticky bool
+	rehearse  bool
 	release   release
 	gate      string // empty = compare
 	seed      uint64
@@ -63,7 +63,11 @@ type simulation struct {
 	mu             sync.Mutex
 	cookies, pages map[int]string // by client
 	firstCanary    time.Time
-	canaryRequests int
+	canaryRequests int // of visitors
+	harmed         int // requests of visitors that got a worse response than stable would have given
+	rehearsed      []*http.Request
+	copies         map[string]int // by URL: requests that reached a second variant
+	ownRandom      *rand.Rand     // for requests that Dodona sends
 }
 
 // simulate starts the rollout and calls test in virtual time.
@@ -71,7 +75,13 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 	cryptotest.SetGlobalRandom(t, c.seed)
 	rollout.NewID("r", time.Now()) // so that the next ID comes from the seed, not from the previous ID
 	synctest.Test(t, func(t *testing.T) {
-		s := &simulation{scenario: c, host: newHost(t, c.reports), random: rand.New(rand.NewPCG(c.seed, 1)), cookies: map[int]string{}, pages: map[int]string{}}
+		s := &simulation{scenario: c, copies: map[string]int{}, ownRandom: rand.New(rand.NewPCG(c.seed, 2)), random: rand.New(rand.NewPCG(c.seed, 1)), cookies: map[int]string{}, pages: map[int]string{}}
+		s.host = newHost(t, c.reports, s)
+		if c.rehearse {
+			must(t, s.store.Update(t.Context(), store.Hard, func(tx store.Tx) error {
+				return s.plane.PutRolloutTemplate(tx, web, c.spec())
+			}))
+		}
 		s.position, s.incident = s.random.IntN(len(c.trace.requests)), time.Duration(s.random.IntN(200))*time.Second
 		if c.before == 0 {
 			s.start()
@@ -101,11 +111,18 @@ func (s *simulation) start() {
 		s.begin(s)
 		return
 	}
-	spec := defaultRollout(cmp.Or(s.gate, comparison.Gate))
-	if s.settings != nil {
-		s.settings(spec)
+	must(s.t, s.rollouts.Start(s.t.Context(), "test", s.spec()))
+}
+
+func (c scenario) spec() *donav1.StartRolloutRequest {
+	spec := defaultRollout(cmp.Or(c.gate, comparison.Gate))
+	if c.rehearse {
+		spec.Rehearse = new(true)
 	}
-	must(s.t, s.rollouts.Start(s.t.Context(), "test", spec))
+	if c.settings != nil {
+		c.settings(spec)
+	}
+	return spec
 }
 
 // replay sends traffic until the rollout ends or the time is up, and returns its status.
@@ -189,6 +206,7 @@ func (s *simulation) newRequest(x *exchange) *http.Request {
 		req.Header = http.Header{"Sec-Fetch-Mode": {mode}, "Cookie": {s.cookies[x.client]}}
 		s.mu.Unlock()
 	}
+	req.URL.Path, req.URL.RawQuery, _ = strings.Cut(x.path, "?")
 	return req.WithContext(context.WithValue(context.Background(), exchangeKey{}, x))
 }
 
@@ -204,6 +222,9 @@ func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
 	response := &httptest.ResponseRecorder{}
 	proxy.Forward(response, req, &result)
 	s.mu.Lock()
+	if result.Endpoint.Variant == canary && s.harms(*x) {
+		s.harmed++
+	}
 	if cookie, _, set := strings.Cut(response.Header().Get("Set-Cookie"), ";"); set {
 		s.cookies[x.client] = cookie
 	}
@@ -213,46 +234,8 @@ func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
 	s.mu.Unlock()
 	if link := s.release.links[result.Endpoint.Variant]; link != "" && x.isPage() && response.Code == http.StatusOK {
 		linked := *x
+		linked.reached = ""
 		linked.method, linked.path, linked.bytes, linked.minor = http.MethodGet, link, len(body), false
 		s.send(proxy, &linked)
 	}
-}
-
-var body = strings.Repeat("x", 2000)
-
-// RoundTrip is the application.
-func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
-	x := *req.Context().Value(exchangeKey{}).(*exchange)
-	if x.canary = req.URL.Hostname() == canary; x.canary {
-		s.mu.Lock()
-		s.canaryRequests++
-		s.firstCanary = cmp.Or(s.firstCanary, time.Now())
-		x.canaryAge = time.Since(s.firstCanary)
-		s.mu.Unlock()
-	}
-	if s.release.respond != nil {
-		s.release.respond(&x)
-	}
-	select {
-	case <-time.After(x.latency):
-	case <-req.Context().Done():
-		return nil, req.Context().Err()
-	}
-	resp := &http.Response{StatusCode: x.status, Header: http.Header{}, Body: http.NoBody, Request: req}
-	if x.status/100 == 3 && x.status != http.StatusNotModified {
-		resp.Header.Set("Location", (&url.URL{Path: x.location}).String())
-	}
-	if n := min(x.bytes, len(body)); n > 0 && req.Method != http.MethodHead && x.status != http.StatusNotModified {
-		resp.Body, resp.ContentLength = io.NopCloser(strings.NewReader(body[:n])), int64(n)
-	}
-	if x.html {
-		resp.Header.Set("Content-Type", "text/html")
-	}
-	if x.stream {
-		events, w := io.Pipe()
-		context.AfterFunc(req.Context(), func() { w.CloseWithError(req.Context().Err()) })
-		resp.Body, resp.ContentLength = events, -1
-		resp.Header.Set("Content-Type", "text/event-stream")
-	}
-	return resp, nil
 }

@@ -29,7 +29,8 @@ type request struct {
 type trace struct {
 	name      string
 	requests  []request
-	minorPath string // the working path whose share of the requests is closest to 3%
+	pages     map[string]request // by path: its response to a rehearsal
+	minorPath string             // the working path whose share of the requests is closest to 3%
 }
 
 func newTrace(name string, requests []request) *trace {
@@ -41,8 +42,32 @@ func newTrace(name string, requests []request) *trace {
 	maps.DeleteFunc(counts, func(path string, _ int) bool { return !served[path] })
 	distance := func(path string) float64 { return math.Abs(float64(counts[path])/float64(len(requests)) - 0.03) }
 	paths := append(slices.Sorted(maps.Keys(counts)), "")
-	return &trace{name, requests, slices.MinFunc(paths, func(a, b string) int { return cmp.Compare(distance(a), distance(b)) })}
+	return &trace{name, requests, usualResponses(requests), slices.MinFunc(paths, func(a, b string) int { return cmp.Compare(distance(a), distance(b)) })}
 }
+
+// usualResponses prefers status 200. A log mixes the responses for all host names and schemes,
+// whereas a rehearsal uses one that works. It omits 304, because a rehearsal has no cache.
+func usualResponses(requests []request) map[string]request {
+	type response struct {
+		path   string
+		status int
+	}
+	usual, counts := map[string]request{}, map[response]int{}
+	for _, r := range requests {
+		if r.method != "GET" || r.status == 304 {
+			continue
+		}
+		counts[response{r.path, r.status}]++
+		commoner := counts[response{r.path, r.status}] > counts[response{r.path, usual[r.path].status}]
+		if usual[r.path].status != 200 && (r.status == 200 || commoner) {
+			usual[r.path] = r
+		}
+	}
+	return usual
+}
+
+// realRates are those of the published logs, in requests per second.
+var realRates = map[string]float64{"blog": 2.0 / 60, "cms": 4.5 / 60}
 
 var traceColumns = []string{"client", "method", "path", "status", "bytes", "ms"}
 

@@ -30,7 +30,7 @@ func (c scenario) run(t *testing.T, test func(*testing.T, *simulation)) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	c.trace, c.rate = shop(), cmp.Or(c.rate, 10)
+	c.trace, c.rate = cmp.Or(c.trace, shop()), cmp.Or(c.rate, 10)
 	c.simulate(t, test)
 }
 
@@ -55,7 +55,7 @@ func TestDefaultVerdicts(t *testing.T) {
 	}
 	for i, r := range releases {
 		t.Run(r.name, func(t *testing.T) {
-			scenario{release: r, seed: uint64(i), before: time.Minute}.run(t, func(_ *testing.T, s *simulation) {
+			scenario{release: r, rehearse: r.wrongContent, seed: uint64(i), before: time.Minute}.run(t, func(_ *testing.T, s *simulation) {
 				if r.kind == good {
 					s.expect(15*time.Minute, promoted, `no worse than v1 in \d+ requests from \d+ visitors; failures in up to \d+% .* missed`)
 				} else {

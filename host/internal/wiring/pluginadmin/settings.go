@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/builtin"
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/plugin"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
@@ -50,6 +52,9 @@ func (m *Manager) settings(c *config.Config, files *secretfile.Watcher) (map[plu
 	if m.o.Config.Dev {
 		allowLoopback(plugins.Options{Builtins: builtin.All(), Plugins: all})
 	}
+	if m.o.Config.Dev || onlyLocalClients(m.o.Config) {
+		allowLoopbackFor(all, plugins.ID{Kind: plugins.KindAnalysis, Name: rehearsal.Provider})
+	}
 	return all, errors.Join(r.errs...)
 }
 
@@ -57,18 +62,27 @@ func (m *Manager) settings(c *config.Config, files *secretfile.Watcher) (map[plu
 // development host run, unless the configuration specifies what they may check.
 func allowLoopback(o plugins.Options) {
 	for _, b := range o.Builtins {
-		id := builtinID(b)
-		c := o.Plugins[id]
-		if _, set := c.Env[builtin.ProbeAllow]; set || id.Kind != plugins.KindProbe {
-			continue
+		if id := builtinID(b); id.Kind == plugins.KindProbe {
+			allowLoopbackFor(o.Plugins, id)
 		}
-		c.Env = maps.Clone(c.Env)
-		if c.Env == nil {
-			c.Env = map[string]string{}
-		}
-		c.Env[builtin.ProbeAllow] = "loopback"
-		o.Plugins[id] = c
 	}
+}
+
+func allowLoopbackFor(all map[plugins.ID]plugins.PluginConfig, id plugins.ID) {
+	c := all[id]
+	if _, set := c.Env[builtin.ProbeAllow]; set {
+		return
+	}
+	env := map[string]string{builtin.ProbeAllow: "loopback"}
+	maps.Copy(env, c.Env)
+	c.Env = env
+	all[id] = c
+}
+
+// onlyLocalClients reports whether every registrant can reach the host's loopback addresses anyway.
+func onlyLocalClients(c *config.Config) bool {
+	address, err := netip.ParseAddrPort(c.GRPCListen)
+	return err == nil && address.Addr().IsLoopback()
 }
 
 func builtinID(b *plugin.Plugin) plugins.ID {

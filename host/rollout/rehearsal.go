@@ -1,0 +1,65 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/dodona-project/dodona/host/internal/domain/pages"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/safepath"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+// checkRehearsal validates the rehearse settings, and that they leave room for their check.
+func checkRehearsal(req *donav1.StartRolloutRequest) error {
+	for i, text := range req.GetRehearsePaths() {
+		if _, err := safepath.ParseURL(text); err != nil {
+			return refusal.Field(fmt.Sprintf("rehearse_paths[%d]", i), "%v; got %s", err, limits.Quote(text))
+		}
+	}
+	for i, text := range req.GetRehearseExclude() {
+		if err := safepath.CheckPrefix(text); err != nil {
+			return refusal.Field(fmt.Sprintf("rehearse_exclude[%d]", i), "%v; got %s", err, limits.Quote(text))
+		}
+	}
+	hasCheck := slices.ContainsFunc(req.GetAnalysis(), rehearsal.IsCheck)
+	nameTaken := slices.ContainsFunc(req.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.GetName() == rehearsal.CheckName })
+	switch {
+	case !req.GetRehearse(), hasCheck:
+	case nameTaken:
+		return refusal.Field("rehearse", "adds the check %q, but another check has that name", rehearsal.CheckName)
+	case len(req.Analysis) >= limits.AnalysisQueries:
+		return refusal.Field("rehearse", "adds a check, but there are already %d", limits.AnalysisQueries)
+	}
+	return nil
+}
+
+// rehearsalInput returns nil for a rollout that does not rehearse.
+func rehearsalInput(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (*pluginv1.Rehearsal, error) {
+	if !spec.GetRehearse() {
+		return nil, nil
+	}
+	list, listErr := pages.List(tx, service, spec)
+	accepted, acceptedErr := rollouts.Accepted(tx, service, spec.CanaryVariant)
+	if spec.MaxLatencyMs > 0 || spec.MaxLatencyRatio > 0 { // an explicit limit replaces the comparison
+		accepted = append(accepted, comparison.Slow.String())
+	}
+	in := &pluginv1.Rehearsal{Pages: list, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds}
+	return in, cmp.Or(listErr, acceptedErr)
+}
+
+// rehearsal interprets a result of the rehearsal's plugin.
+func (r Result) rehearsal() verdict.Rehearsal {
+	if r.Took.Verdict != Pass {
+		return verdict.Rehearsal{}
+	}
+	return verdict.Rehearsal{Pages: int(r.Took.Value), Detail: r.Took.Detail}
+}
