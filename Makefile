@@ -25,7 +25,7 @@ TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-g
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik
 COMPAT_TOOLS := curl helm ip openssl pebble prometheus redis-server unshare
 DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
-SETUP_TOOLS := curl dbus-daemon git gunicorn ip openssl pebble setpriv systemd-analyze
+SETUP_TOOLS := curl dbus-daemon git gunicorn ip openssl pebble python3-django setpriv systemd-analyze
 
 # Most tests wait on timers or other processes, so run more of them than a small
 # machine has cores. With many more, injected outages outlast real leases.

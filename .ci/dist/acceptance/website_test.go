@@ -56,6 +56,7 @@ func TestWebsite(t *testing.T) {
 		{"five commands", w.firstMachine}, {"three more", w.secondMachine}, {"repeat", w.repeat}, {"wrong domain", w.wrongDomain},
 		{"behind another server", w.behindAnotherServer}, {"restarts", w.restarts}, {"reboots", w.reboots},
 		{"host down", w.hostDown}, {"old and broken versions", w.oldAndBroken}, {"CI", w.releaseFromCI}, {"removal", w.removal},
+		{"rehearsal", w.rehearsal},
 	} {
 		if !t.Run(stage.name, stage.run) {
 			return

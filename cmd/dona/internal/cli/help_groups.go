@@ -37,7 +37,7 @@ var commandGroups = map[string][]helpGroup{
 // Groups of flags that several commands share.
 var (
 	stepFlags        = helpGroup{"Steps", "steps step reshuffle min-capacity standby progress-deadline abort-on-deadline"}
-	gateFlags        = helpGroup{"Canary evaluation", "gate min-requests evidence-wait warmup route no-traffic failure-status success-status"}
+	gateFlags        = helpGroup{"Canary evaluation", "gate min-requests evidence-wait warmup route rehearse rehearse-path rehearse-exclude no-traffic failure-status success-status"}
 	thresholdFlags   = helpGroup{"Rollback thresholds", "max-error max-latency max-latency-ratio latency-percentile compare-stable max-crashes hang-after"}
 	checkFlags       = helpGroup{"Additional checks", "query prometheus max min provider provider-config advisory analysis-file"}
 	checkTimingFlags = helpGroup{"Check timing and tolerance", "when query-interval query-timeout query-delay initial-delay skip-steps failure-limit"}

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -96,8 +97,20 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	for _, a := range st.GetAnalysis() {
 		checks.add(quote(checkName(a)), Verdict(a.GetVerdict()), quote(a.GetDetail()))
 	}
-	r.tables = slices.DeleteFunc([]*table{traffic, checks}, func(t *table) bool { return len(t.rows) == 1 })
+	r.tables = slices.DeleteFunc([]*table{traffic, opinionsTable(d.GetComparison(), quote), checks}, func(t *table) bool { return len(t.rows) == 1 })
 	return r
+}
+
+// opinionsTable has no rows unless a proxy repeated a request.
+func opinionsTable(c *donav1.Comparison, quote func(string) string) *table {
+	t := &table{right: columns(1, 2, 3)}
+	t.add("Second opinions", "Canary worked", "Only stable worked", "Neither worked")
+	for _, o := range c.GetSecondOpinions() {
+		if o.GetDiffered()+o.GetAgreed() > 0 {
+			t.add(cmp.Or(quote(o.GetRoute()), "All routes"), fmt.Sprint(o.GetNormal()), fmt.Sprint(o.GetDiffered()), fmt.Sprint(o.GetAgreed()))
+		}
+	}
+	return t
 }
 
 // lostSessions reports whether any of the visitors was rejected or redirected.

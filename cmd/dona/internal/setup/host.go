@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/dodona-project/dodona/host/config"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
@@ -95,6 +96,10 @@ func (p *Plan) hostChanges(open bool) (map[string]string, error) {
 	}
 	if !c.BootstrapPublic {
 		changes["bootstrap.reach"] = "tls"
+	}
+	// The application on this machine has a loopback address, which an open host does not call by default.
+	if _, configured := c.Plugins["analysis/"+rehearsal.Provider]; p.Settings.Rehearse && !configured {
+		changes["plugins.analysis."+rehearsal.Provider+".env.PROBE_ALLOW"] = "loopback"
 	}
 	if name := p.Settings.Advertise; !slices.Contains(c.SANs, name) {
 		changes["identity.sans"] = strings.Join(append(c.SANs, name), ",")

@@ -29,6 +29,7 @@ type Settings struct {
 	ACMEEmail  string   `json:"acme_email,omitempty"`
 	Advertise  string   `json:"advertise,omitempty"` // at which other machines reach this one's host
 	Remote     string   `json:"remote,omitempty"`    // the Advertise of the machine that this one joined
+	Rehearse   bool     `json:"rehearse,omitempty"`  // set when a site is first set up
 }
 
 // Joined reports whether the machine uses the host and the proxy of another.
@@ -118,6 +119,7 @@ func (r Request) resolve(saved Settings) (Settings, error) {
 		saved.Remote = r.Join.Remote
 	}
 	s.Health, s.Advertise, s.Remote = cmp.Or(s.Health, saved.Health), cmp.Or(s.Advertise, saved.Advertise), saved.Remote
+	s.Rehearse = saved.Rehearse || saved.Service == "" && !s.Joined()
 	if len(s.Command) == 0 {
 		s.Command = saved.Command
 	}

@@ -74,6 +74,12 @@ func applicationEnv(s Settings) file {
 			args = append(args, "--health-host", s.HealthHost)
 		}
 	}
+	if s.Rehearse {
+		args = append(args, "--rehearse")
+		if len(s.Domains) > 0 {
+			args = append(args, "--rehearse-url", "https://"+s.HealthHost)
+		}
+	}
 	env := "DONA_HOST=" + s.hostAddress(grpcPort) + "\n" + wordsVariable("RUN_ARGS", args) + wordsVariable("COMMAND", s.Command)
 	if net.ParseIP(s.Remote) != nil { // otherwise they see plain HTTP, and a redirect to HTTPS loops
 		env += "# gunicorn and uvicorn trust the X-Forwarded-* headers of this proxy.\nFORWARDED_ALLOW_IPS=" + s.Remote + "\n"

@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
+	"github.com/dodona-project/dodona/internal/safepath"
 )
 
 // crashTimeout is as long as dona rollout watch waits for a host.
@@ -42,12 +43,18 @@ A service that this command creates has automatic rollouts: each new variant is
 rolled out against the one that serves. When the variant is no longer required,
 dona drains the endpoint and stops the command. It exits 0 if the variant was
 retired, and 6 if it was rolled back. It does not restart the command.`,
-		Example: `  dona run web --variant v2 --health / -- python3 -m http.server {port} &
+		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server {port} &
   dona rollout watch web --variant v2`,
 		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Endpoint.Variant == "" || len(args) < 2 {
 				return cliapp.Usagef("--variant and a command are required; see dona run --help")
+			}
+			if err := safepath.CheckSite(o.Endpoint.RehearseURL); err != nil {
+				return cliapp.Usagef("--rehearse-url %v", err)
+			}
+			if o.Endpoint.RehearseURL != "" && !o.Endpoint.Rehearse {
+				return cliapp.Usagef("--rehearse-url requires --rehearse")
 			}
 			target, err := a.HostAddress()
 			if err != nil {
@@ -96,6 +103,8 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 	}
 	o.addFlags(cmd.Flags(), "HOST, HOST:PORT or :PORT that clients connect to (default: the address that reaches the hosts, and a free port)")
 	cmd.Flags().BoolVar(&checkListener, "check-listener", true, "if dona chose the port, register it only if the command's own processes listen on it")
+	cmd.Flags().BoolVar(&o.Endpoint.Rehearse, "rehearse", false, "set rehearse in the service's rollout settings, so that Dodona compares versions with its own safe GET requests")
+	cmd.Flags().StringVar(&o.Endpoint.RehearseURL, "rehearse-url", "", "public `URL` of the site, for rehearsals before a proxy has seen a visitor")
 	cmd.Flags().StringVar(&o.doneFile, "done-file", "", "file to create if the variant is retired or rolled back, so that a service manager can disable it")
 	return cmd
 }

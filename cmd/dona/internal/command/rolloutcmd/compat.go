@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
 )
@@ -123,5 +124,17 @@ func warnAboutChecks(a *cliapp.App, r *donav1.StartRolloutRequest) {
 		if warning := querylint.CheckWarning(q); warning != "" {
 			a.Warnf("%s", warning)
 		}
+	}
+}
+
+// warnAboutRehearsal reports that a host has ignored --rehearse, as those up to 0.4.0 do.
+func warnAboutRehearsal(a *cliapp.App, c *cliapp.Conn, r *donav1.StartRolloutRequest) {
+	if !r.GetRehearse() {
+		return
+	}
+	reply, err := c.Status(r.Service) // the next call reports an error
+	isRehearsal := func(result *donav1.AnalysisResult) bool { return result.GetName() == rehearsal.CheckName }
+	if err == nil && !slices.ContainsFunc(reply.GetRollout().GetAnalysis(), isRehearsal) {
+		a.Warnf("the host at %s does not support --rehearse, so the rollout runs without a rehearsal; upgrade the host", c.Target)
 	}
 }

@@ -60,7 +60,7 @@ func usageWithLimit(s limits.RolloutSetting) string {
 
 func defineFlag(fl *pflag.FlagSet, s limits.RolloutSetting) any {
 	switch s.Value.(type) {
-	case *bool:
+	case *bool, **bool:
 		return fl.Bool(s.Flag, false, s.Usage)
 	case *float64:
 		return fl.Float64(s.Flag, 0, s.Usage)
@@ -92,9 +92,12 @@ func store(s limits.RolloutSetting, value any) error {
 			return errors.New("must not be 0")
 		}
 	}
-	if optional, ok := s.Value.(**uint32); ok {
+	switch optional := s.Value.(type) {
+	case **uint32:
 		*optional = value.(*uint32)
-	} else {
+	case **bool:
+		*optional = value.(*bool)
+	default:
 		reflect.ValueOf(s.Value).Elem().Set(reflect.ValueOf(value).Elem())
 	}
 	return nil

@@ -147,6 +147,7 @@ func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutReq
 		return explainOldHost(c, err)
 	}
 	warnAboutBackends(a, c, request)
+	warnAboutRehearsal(a, c, request)
 	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
 	sequential, _ := limits.SelectGate(request, "")
 	choseGate := sequential != nil || f.settings.set.Changed("gate") || comparison.SelectedAsAdvisory(request)

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -107,13 +108,13 @@ func (s *stage) opening(ctx context.Context) (err error) {
 	return nil
 }
 
-// start asks for a rollout and returns its id.
-func (s *stage) start(ctx context.Context, canary, stable string) (string, error) {
+// start starts a rollout and returns its ID.
+func (s *stage) start(ctx context.Context, canary, stable string, rehearse bool) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	request := &donav1.StartRolloutRequest{
 		Service: service, CanaryVariant: canary, StableVariant: stable,
-		Steps: steps, StepSeconds: uint32(stepTime / time.Second), MaxErrorPercent: comparison.NoErrorLimit, MinRequests: 20,
+		Steps: steps, StepSeconds: uint32(stepTime / time.Second), MaxErrorPercent: comparison.NoErrorLimit, MinRequests: 20, Rehearse: &rehearse,
 		Analysis: []*donav1.AnalysisQuery{{
 			Name: "p95", PrometheusUrl: s.metrics.url, Query: query(canary), MaxValue: maxP95, TimeoutMs: 1000,
 		}, comparison.Query()},
@@ -146,7 +147,7 @@ func (s *stage) follow(ctx context.Context, limit time.Duration, id, what string
 // goodCanary promotes v2, and kills the analysis plugin on the way.
 func (s *stage) goodCanary(ctx context.Context) error {
 	s.story.chapter("2. A good canary whose analysis plugin is killed mid-rollout")
-	id, err := s.start(ctx, "v2", "v1")
+	id, err := s.start(ctx, "v2", "v1", true)
 	if err != nil {
 		return err
 	}
@@ -161,6 +162,7 @@ func (s *stage) goodCanary(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.tellRehearsal()
 	if err := s.killPlugin(ctx); err != nil {
 		return err
 	}
@@ -186,6 +188,16 @@ func (s *stage) goodCanary(ctx context.Context) error {
 	reply, _ := s.seen.newest()
 	s.story.tell("v2 is %s; the plugin restarted automatically (pid %d)", render.State(reply.GetRollout().GetState()), p.GetPid())
 	return nil
+}
+
+// tellRehearsal prints the result of the current rollout's rehearsal.
+func (s *stage) tellRehearsal() {
+	reply, _ := s.seen.newest()
+	for _, check := range reply.GetRollout().GetAnalysis() {
+		if check.GetName() == rehearsal.CheckName {
+			s.story.tell("the rehearsal before the first step: %s", render.Clean(check.GetDetail()))
+		}
+	}
 }
 
 // percents is the steps for people.
@@ -276,7 +288,7 @@ func (s *stage) badCanary(ctx context.Context) error {
 		return err
 	}
 	s.story.tell("v3 registered %d endpoints; it returns 404 for about %d %% of its requests, which no error rate limit would notice", perVariant, badPercent)
-	id, err := s.start(ctx, "v3", "v2")
+	id, err := s.start(ctx, "v3", "v2", false)
 	if err != nil {
 		return err
 	}
