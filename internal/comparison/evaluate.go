@@ -56,7 +56,7 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		reply.Detail = describeCoverage(c, a, req.GetStableVariant())
 		basis = &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
 	case f.kind == differingPairs:
-		reply.Detail, basis = f.describePairs(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAll()
+		reply.Detail, basis = f.describePairs(c, req.GetCanaryVariant(), req.GetStableVariant()), c.GetAll()
 	case f.kind == afterMoves:
 		reply.Detail, basis = f.describeMoves(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAfterStable()
 	default:
@@ -96,6 +96,7 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	}
 	if paired := worstPairs(c); paired.concern > f.concern {
 		f = paired
+		a.NoControl = f.concern == Likely && stepPercent == 100 // the last step would not wait for a proof
 	}
 	if f.concern != Proven && stepPercent == 100 {
 		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {

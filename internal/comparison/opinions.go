@@ -104,8 +104,12 @@ func pairConcern(o, service *donav1.RouteOpinions) Concern {
 }
 
 // describePairs describes a finding of worstPairs.
-func (f finding) describePairs(canaryName, stableName string) string {
+func (f finding) describePairs(c *donav1.Comparison, canaryName, stableName string) string {
 	o := f.pairs
-	return fmt.Sprintf("%s %s on %s and never worked there; %s served %d of the same %d requests",
+	text := fmt.Sprintf("%s %s on %s and never worked there; %s served %d of the same %d requests",
 		cmp.Or(o.GetRoute(), "the service"), predicate(f.symptom, o.GetCode()), canaryName, stableName, o.GetDiffered(), o.GetDiffered()+o.GetAgreed())
+	if all := c.GetSecondOpinions(); o.GetRoute() == "" && len(all) > 1 {
+		text += "; most affected route: " + all[1].GetRoute()
+	}
+	return text
 }

@@ -40,6 +40,14 @@ func TestPairsProveDeterministicFaults(t *testing.T) {
 	}
 }
 
+func TestLikelyPairsRepeatTheLastStep(t *testing.T) {
+	r := NewRecorder(nil)
+	r.AddOpinions(&donav1.RouteOpinions{Route: "GET /", Differed: 2, Code: "500"})
+	if a := Assess(r.Summary(time.Now()), 100, "v1"); !a.NoControl {
+		t.Errorf("got %+v", a)
+	}
+}
+
 func TestPairsOfRandomFailuresRarelyProveAnything(t *testing.T) {
 	const rollouts = 500
 	random := rand.New(rand.NewPCG(1, 1))

@@ -105,18 +105,18 @@ func isJavaScript(mediaType string) bool {
 }
 
 // loadAssets requests a page's own assets from the variant that served it.
-func (v *variant) loadAssets(ctx context.Context, page *response) (working int, broken []brokenAsset) {
+func (v *variant) loadAssets(ctx context.Context, page *url.URL, assets []asset) (working int, broken []brokenAsset) {
 	began := time.Now()
-	for _, a := range findAssets(page.url, page.body) {
+	for _, a := range assets {
 		if working+len(broken) == maxAssets || time.Since(began) > assetTime {
 			break
 		}
-		problem, tested := v.testAsset(ctx, page.url, a)
+		problem, tested := v.testAsset(ctx, page, a)
 		switch {
 		case !tested:
 		case problem == "":
 			working++
-		case sameHost(page.url, a.url):
+		case sameHost(page, a.url):
 			broken = append(broken, brokenAsset{a.url.EscapedPath(), problem})
 		default:
 			broken = append(broken, brokenAsset{a.url.Scheme + "://" + a.url.Host + a.url.EscapedPath(), problem})

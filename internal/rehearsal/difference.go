@@ -23,6 +23,7 @@ type view struct {
 	response
 	size          int
 	outline       outline
+	assets        []asset // also those on other hosts
 	workingAssets int
 	brokenAssets  []brokenAsset
 }
@@ -36,7 +37,8 @@ func (v *variant) view(ctx context.Context, p *page, withAssets bool) *view {
 	case isJSON(w.mediaType) && !w.truncated:
 		w.outline = outlineOf(w.body)
 	case w.mediaType == mediaHTML && withAssets:
-		w.workingAssets, w.brokenAssets = v.loadAssets(ctx, &w.response)
+		w.assets = findAssets(w.url, w.body)
+		w.workingAssets, w.brokenAssets = v.loadAssets(ctx, w.url, w.assets)
 	}
 	w.size, w.body = len(w.body), nil
 	return w
@@ -52,7 +54,7 @@ type loss struct {
 // properties are tested in this order, once both responses have succeeded. Each returns nil
 // unless it was lost.
 var properties = []func(stable, canary *view) *loss{
-	lostToEntryPage, lostMediaType, lostAssets, lostCORS, lostOutline, lostSize,
+	lostToEntryPage, lostMediaType, lostAssets, lostAllAssets, lostCORS, lostOutline, lostSize,
 }
 
 // firstLoss compares a successful response of stable with the canary's. It returns the first loss
@@ -155,6 +157,18 @@ func lostAssets(stable, canary *view) *loss {
 		}
 	}
 	return nil
+}
+
+// lostAllAssets finds a server's own page, such as a directory listing, in place of an application.
+// A page that has grown may have inlined its assets.
+func lostAllAssets(stable, canary *view) *loss {
+	isScript := func(a asset) bool { return a.kind != styleSheet }
+	hadScripts := stable.workingAssets > 0 && slices.ContainsFunc(stable.assets, isScript)
+	const inlinedSize = 8 << 10
+	if !hadScripts || len(canary.assets) > 0 || canary.size > stable.size+inlinedSize {
+		return nil
+	}
+	return &loss{comparison.LostAsset, "loads no script or style sheet", fmt.Sprintf("loads %d", len(stable.assets))}
 }
 
 func topDirectory(urlPath string) string {

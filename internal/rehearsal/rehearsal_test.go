@@ -203,6 +203,7 @@ func TestDifferences(t *testing.T) {
 		"wrong base":     {site{"/": pageWith(`<base href="/app/"><script src="main.js"></script>`)}, `loads /app/main.js`, "asset:GET /"},
 		"absolute URL":   {site{"/": pageWith(`<script src="https://example.com/gone.js"></script>`)}, `loads /gone.js`, "asset:GET /"},
 		"mixed content":  {site{"/": pageWith(`<script src="http://example.com/assets/app.js"></script>`)}, `browsers block`, "asset:GET /"},
+		"listing":        {site{"/": pageWith("Index of /")}, `loads no script or style sheet; it loads 2 on v1`, "asset:GET /"},
 		"dev server":     {site{"/": pageWith(`<script src="http://localhost:5173/main.js"></script>`)}, `loads http://localhost:5173/main.js`, "asset:GET /"},
 		"HTML from API":  {site{"/api/items": index}, `returns text/html; it returns application/json on v1`, "media-type:GET /api/items"},
 		"no CORS":        {site{"/api/items": respond(jsonType, `{"results":[1]}`)}, `lacks the header`, "cors:GET /api/items"},
@@ -237,8 +238,9 @@ func TestHealthyChanges(t *testing.T) {
 	}{
 		"identical":      {shop(nil), shop(nil), `^no difference on 3 pages in \d+ requests$`},
 		"renamed script": {shop(nil), shop(site{"/": pageWith(`<script src=/b.js></script>`), "/b.js": respond("text/plain", "1"), "/assets/app.js": nil}), "3 pages"},
+		"inlined":        {shop(nil), shop(site{"/": pageWith("<script>" + strings.Repeat("f();", 5000) + "</script>")}), "3 pages"},
 		"CDN":            {shop(nil), shop(site{"/": pageWith(`<script src="https://cdn.example.net/a.js"></script>`)}), "3 pages"},
-		"inert scripts":  {shop(nil), shop(site{"/": pageWith(`<!-- <script src=/a.js></script> --><template><script src=/a.js></script></template><script nomodule src=/a.js></script>`)}), "3 pages"},
+		"inert scripts":  {shop(nil), shop(site{"/": pageWith(`<!-- <script src=/a.js></script> --><template><script src=/a.js></script></template><script nomodule src=/a.js></script><link rel=stylesheet href=/style.css>`)}), "3 pages"},
 		"front server":   {shop(viaFrontServer), shop(site{"/": pageWith(`<script src="/static/b.js"></script>`)}), "3 pages"},
 		"moved page":     {shop(nil), shop(site{"/about": redirect("http://example.com/company/about/")}), "3 pages"},
 		"cookie check":   {shop(nil), shop(site{"/about": cookieCheck}), "3 pages"},

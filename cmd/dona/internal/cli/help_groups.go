@@ -52,7 +52,7 @@ var (
 
 // flagGroups divides long lists of flags.
 var flagGroups = map[string][]helpGroup{
-	"dona run":      {{"Application", "variant address check-listener done-file"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona register": {{"Application", "variant address"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
 		{"Serving", "listen service sticky no-via cache-dir"},

@@ -147,8 +147,7 @@ func setYAML(text []byte, changes map[string]string) ([]byte, error) {
 	for _, key := range slices.Sorted(maps.Keys(changes)) {
 		value := findKey(top, key)
 		if value == nil {
-			value = &yaml.Node{}
-			top.Content = append(top.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
+			value = addKey(top, key)
 		}
 		value.SetString(changes[key])
 		value.Style, value.Content = yaml.DoubleQuotedStyle, nil
@@ -158,6 +157,26 @@ func setYAML(text []byte, changes map[string]string) ([]byte, error) {
 	encoder.SetIndent(2)
 	err := encoder.Encode(&document)
 	return out.Bytes(), err
+}
+
+// addKey returns the empty value of a new setting. Those of plugins cannot be written with dots.
+func addKey(mapping *yaml.Node, key string) *yaml.Node {
+	names := []string{key}
+	if strings.HasPrefix(key, "plugins.") {
+		names = strings.Split(key, ".")
+	}
+	for _, name := range names {
+		if mapping.Kind != yaml.MappingNode { // it has no value yet
+			*mapping = yaml.Node{Kind: yaml.MappingNode}
+		}
+		value := findKey(mapping, name)
+		if value == nil {
+			value = &yaml.Node{}
+			mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, value)
+		}
+		mapping = value
+	}
+	return mapping
 }
 
 // findKey returns the value of a setting, which may be nested or written with dots.

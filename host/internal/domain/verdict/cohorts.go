@@ -16,6 +16,9 @@ const (
 	// Each draw lasts for at least drawTime and drawRequests.
 	drawTime     = 10 * time.Second
 	drawRequests = 10
+	// After a rehearsal, the wait for evidence is limited. So fewer requests must show that none of
+	// the visitors is on the canary.
+	untriedRequests = 3
 	// A rollout has at most maxDraws. The weakest concern causes none after maxDoubtDraws.
 	maxDraws      = 40
 	maxDoubtDraws = 8
@@ -34,7 +37,9 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	if !in.Plan.comparisonDecides() {
 		return in.Draw, ""
 	}
-	if !a.Sticky || requests < drawRequests || in.Now.Sub(units.FromMS(last.GetCheckedMs())).Abs() < drawTime {
+	untried := in.canaryUntried() && requests >= untriedRequests
+	enough := requests >= drawRequests || untried
+	if !a.Sticky || !enough || in.Now.Sub(units.FromMS(last.GetCheckedMs())).Abs() < drawTime {
 		return in.Draw, ""
 	}
 	lacking := in.requestsLacking()
@@ -56,7 +61,7 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 		reason = gate.Detail
 	case inDoubt && waits && sameClients:
 		reason = gate.Detail
-	case noProgress && waits:
+	case noProgress && waits, untried && waits:
 		reason = "all active clients were on the same variant"
 	default:
 		return next, ""

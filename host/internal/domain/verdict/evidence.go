@@ -67,6 +67,8 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 		c = c.with(Missing, "a difference is likely, but not proven: %s; %s", c.Detail, in.Plan.acceptAdvice())
 	case in.rehearsalSuffices():
 		c = c.with(Pass, "%s", a.Coverage)
+	case lacking > 0 && in.canaryUntried():
+		c = c.waitingFor("the rehearsal passed; waiting for a first visitor on %s", in.Plan.Canary)
 	case lacking > 0 && awaitsVisitors:
 		c = c.waitingFor("no requests yet; the rehearsal passed, and is enough if none arrive")
 	case lacking > 0 && a.Requests == 0 && in.Counts.Total > 0:

@@ -22,5 +22,17 @@ func (in *Input) rehearsalSuffices() bool {
 	// The comparison alone would not do, because it starts again when a difference is accepted.
 	requests := a.Requests + in.Counts.Total + in.Traffic.Step.Stable.GetRequests() + in.Traffic.EarlierStable.GetRequests()
 	idle := requests == 0 && in.LastTick.Sub(in.FirstStepStarted) >= idleWait
-	return idle || in.Dwell >= in.Plan.evidenceWait()
+	limit := in.Plan.evidenceWait()
+	if in.canaryUntried() {
+		limit *= concernFactor
+	}
+	return idle || in.Dwell >= limit
+}
+
+// canaryUntried reports whether a rehearsed canary may be promoted without a single request,
+// although stable has visitors.
+func (in *Input) canaryUntried() bool {
+	noRequests := in.Counts.Total == 0 && in.Comparison.Compared == 0
+	hasVisitors := in.Traffic.Step.Stable.GetRequests() >= untriedRequests
+	return in.Rehearsal.Pages > 0 && noRequests && hasVisitors
 }

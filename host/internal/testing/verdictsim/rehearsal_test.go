@@ -107,8 +107,9 @@ func behindLogin(fault func(*exchange)) release {
 	}
 }
 
+var steady = newTrace("without bursts", []request{{method: http.MethodGet, path: "/", status: 200, bytes: 2000}})
+
 func TestSecondOpinions(t *testing.T) {
-	steady := newTrace("without bursts", []request{{method: http.MethodGet, path: "/", status: 200, bytes: 2000}})
 	for status, protects := range map[int]bool{500: true, 404: true, 403: false, 302: false} {
 		for seed := range uint64(5) {
 			broken := behindLogin(func(x *exchange) { x.status = status })
@@ -123,6 +124,18 @@ func TestSecondOpinions(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Without a new draw, all four users would stay on stable in one of 16 rollouts.
+func TestFewUsersReachARehearsedCanary(t *testing.T) {
+	broken := behindLogin(func(x *exchange) { x.status = 500 })
+	for seed := range uint64(24) {
+		scenario{trace: steady, rate: 1.0 / 45, rehearse: true, release: broken, seed: seed, before: 30 * time.Minute}.run(t, func(t *testing.T, s *simulation) {
+			if status := s.replay(time.Hour); status.State != rolledBack {
+				t.Errorf("seed %d: %s after %d requests to the canary: %s", seed, status.State, s.canaryRequests, status.Reason)
+			}
+		})
 	}
 }
 
