@@ -46,7 +46,7 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 	if err != nil {
 		return nil, err
 	}
-	shared.Rehearsal, err = rehearsalInput(tx, spec.Service, spec)
+	shared.Rehearsal, err = c.rehearsalInput(tx, spec.Service, spec)
 	canary, canaryErr := c.variants.Addresses(tx, spec.Service, r.Spec.CanaryVariant)
 	stable, stableErr := c.variants.Addresses(tx, spec.Service, r.Spec.StableVariant)
 	shared.DryRun, shared.CanaryAddresses, shared.StableAddresses = true, canary, stable

@@ -196,7 +196,7 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 		if req.StableAddresses, err = c.variants.Addresses(tx, key.service, plan.Stable); err != nil {
 			return nil, err
 		}
-		if req.Rehearsal, err = rehearsalInput(tx, key.service, r.GetSpec()); err != nil {
+		if req.Rehearsal, err = c.rehearsalInput(tx, key.service, r.GetSpec()); err != nil {
 			return nil, err
 		}
 	}

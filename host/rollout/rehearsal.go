@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
@@ -24,6 +27,9 @@ func checkRehearsal(req *donav1.StartRolloutRequest) error {
 		if _, err := safepath.ParseURL(text); err != nil {
 			return refusal.Field(fmt.Sprintf("rehearse_paths[%d]", i), "%v; got %s", err, limits.Quote(text))
 		}
+		if strings.HasSuffix(text, "*") {
+			return refusal.Field(fmt.Sprintf("rehearse_paths[%d]", i), "must name one page, without a wildcard; got %s", limits.Quote(text))
+		}
 	}
 	for i, text := range req.GetRehearseExclude() {
 		if err := safepath.CheckPrefix(text); err != nil {
@@ -42,10 +48,20 @@ func checkRehearsal(req *donav1.StartRolloutRequest) error {
 	return nil
 }
 
-// rehearsalInput returns nil for a rollout that does not rehearse.
-func rehearsalInput(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (*pluginv1.Rehearsal, error) {
+// rehearsalInput returns nil for a rollout that does not rehearse. The paths in the service's
+// template also apply to a rollout that an operator starts, and to a dry run.
+func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (*pluginv1.Rehearsal, error) {
 	if !spec.GetRehearse() {
 		return nil, nil
+	}
+	if c.variants.Records != nil {
+		template, err := c.variants.Records.RolloutTemplate(tx, service)
+		if err != nil {
+			return nil, err
+		}
+		spec = proto.CloneOf(spec)
+		spec.RehearsePaths = union(spec.RehearsePaths, template.GetRehearsePaths())
+		spec.RehearseExclude = union(spec.RehearseExclude, template.GetRehearseExclude())
 	}
 	list, listErr := pages.List(tx, service, spec)
 	accepted, acceptedErr := rollouts.Accepted(tx, service, spec.CanaryVariant)
@@ -54,6 +70,11 @@ func rehearsalInput(tx store.ReadTx, service string, spec *donav1.StartRolloutRe
 	}
 	in := &pluginv1.Rehearsal{Pages: list, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds}
 	return in, cmp.Or(listErr, acceptedErr)
+}
+
+func union(first, second []string) []string {
+	inFirst := func(text string) bool { return slices.Contains(first, text) }
+	return slices.Concat(first, slices.DeleteFunc(slices.Clone(second), inFirst))
 }
 
 // rehearsal interprets a result of the rehearsal's plugin.

@@ -142,7 +142,8 @@ func (v *variant) testAsset(ctx context.Context, page *url.URL, a asset) (proble
 		return problem, true
 	}
 	r := v.get(ctx, a.url, &donav1.Page{MediaType: "*/*"}, 1)
-	if r.redirect != nil || r.status == http.StatusTooManyRequests { // perhaps to a CDN
+	rateLimited := r.status == http.StatusTooManyRequests || r.status == http.StatusServiceUnavailable
+	if r.redirect != nil || rateLimited { // a redirect may lead to a CDN
 		return "", false
 	}
 	v.assets[key] = assetProblem(a.kind, &r)

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxNamed is how many differences are named one by one. Beyond that, their symptoms are.
+	// maxNamed is how many differences are named one by one. Beyond that, their symptom is.
 	maxNamed = 8
 	// maxListed is how many lines of each kind the evidence has.
 	maxListed = 50
@@ -90,7 +90,7 @@ func (r *run) pass() *pluginv1.EvaluateReply {
 	case len(r.pages) == 0:
 		return passed(0, "nothing was compared: every page is excluded")
 	case working == 0 && r.stableProblem != "":
-		return passed(0, "nothing was compared: "+r.stableProblem+"; list public pages in rehearse_paths")
+		return passed(0, "nothing was compared: "+r.stableProblem+"; give dona run the site's --rehearse-url, or list public pages in rehearse_paths")
 	case working == 0:
 		return passed(0, "nothing was compared: each page has an accepted difference, a rate limit or a redirect that is not followed")
 	}
@@ -107,22 +107,33 @@ func (r *run) pass() *pluginv1.EvaluateReply {
 	return passed(working, detail)
 }
 
+// breach names only the differences with the first one's symptom, so that accepting an intended
+// change does not also accept another fault.
 func (r *run) breach(differing []*page) *pluginv1.EvaluateReply {
-	reply := &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Detail: r.describe(differing[0])}
-	var names, symptoms []string
+	first := differing[0]
+	reply := &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Detail: r.describe(first)}
+	var alike, others []*page
+	var names []string
 	for _, p := range differing {
+		if p.loss.symptom != first.loss.symptom {
+			others = append(others, p)
+			continue
+		}
+		alike = append(alike, p)
 		names = append(names, p.loss.symptom+":"+p.route())
-		symptoms = append(symptoms, p.loss.symptom)
 	}
 	reply.Differences = distinct(names)
 	if len(reply.Differences) > maxNamed {
-		reply.Differences = distinct(symptoms)
+		reply.Differences = []string{first.loss.symptom}
 	}
-	switch others := len(differing) - 1; {
-	case others == 1:
-		reply.Detail += fmt.Sprintf("; %.80s differs too", differing[1].url.EscapedPath())
-	case others > 1:
-		reply.Detail += fmt.Sprintf("; %d other pages differ too, such as %.80s", others, differing[1].url.EscapedPath())
+	switch more := len(alike) - 1; {
+	case more == 1:
+		reply.Detail += fmt.Sprintf("; %.60s differs in the same way", alike[1].url.EscapedPath())
+	case more > 1:
+		reply.Detail += fmt.Sprintf("; %d other pages differ in the same way, such as %.60s", more, alike[1].url.EscapedPath())
+	}
+	if len(others) > 0 {
+		reply.Detail += fmt.Sprintf("; also, %.60s %s", others[0].url.EscapedPath(), others[0].loss.what)
 	}
 	return reply
 }

@@ -263,6 +263,27 @@ func TestHealthyChanges(t *testing.T) {
 	}
 }
 
+func TestRateLimiterWithStatus503(t *testing.T) {
+	var mu sync.Mutex
+	var latest time.Time
+	limited := everywhere(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(latest) < 200*time.Millisecond {
+			next = status(503)
+		} else {
+			latest = time.Now()
+		}
+		next(w, r)
+	})
+	expect(t, (&trial{stable: shop(nil), canary: limited}).run(t), pass, "3 pages")
+}
+
+func TestOnlyOneSymptomIsNamed(t *testing.T) {
+	reply := (&trial{stable: shop(nil), canary: shop(site{"/": nil, "/about": nil, "/api/items": status(500)})}).run(t)
+	expect(t, reply, breach, "; /about differs in the same way; also, /api/items returns 500$", "not-found:GET /", "not-found:GET /about")
+}
+
 func TestWarmup(t *testing.T) {
 	tr := &trial{stable: shop(nil), canary: startingFor(100*time.Second, status(503)), input: &pluginv1.Rehearsal{WarmupSeconds: 120}}
 	expect(t, tr.run(t), pass, "3 pages")
@@ -273,7 +294,7 @@ func TestUnreachableCanaryIsNoVerdict(t *testing.T) {
 }
 
 func TestTrends(t *testing.T) {
-	expect(t, (&trial{stable: shop(nil), canary: failing(0.2, 1)}).run(t), breach, `^v2 fails \d+ of 100 requests; v1 fails 0$`, "failure")
+	expect(t, (&trial{stable: shop(nil), canary: failing(0.2, 1)}).run(t), breach, `^v2 fails \d+ of 100 requests \(GET /.* returns 500\); v1 fails 0$`, "failure")
 	expect(t, (&trial{stable: shop(nil), canary: startingFor(time.Hour, delay)}).run(t), breach, `^v2 takes a median of 500ms`, "slow")
 }
 

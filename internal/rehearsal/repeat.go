@@ -31,6 +31,8 @@ const (
 // A series has the outcomes of repeated requests.
 type series struct {
 	pairs                        int
+	unavailable                  bool   // the canary returned 503
+	lastFailure                  string // of the canary
 	stableFailed, canaryFailed   int
 	stableLatency, canaryLatency []time.Duration
 }
@@ -43,7 +45,8 @@ func (r *run) findTrend(ctx context.Context) *loss {
 		return nil
 	}
 	pages = cheapest(pages)
-	first := r.trendOf(r.repeat(ctx, pages))
+	quick := r.repeat(ctx, pages, 0)
+	first := r.trendOf(quick)
 	if first == nil {
 		return nil
 	}
@@ -52,7 +55,11 @@ func (r *run) findTrend(ctx context.Context) *loss {
 		patience = slowStartTime
 	}
 	_ = backoff.Sleep(ctx, max(patience, r.warmup)-time.Since(r.began)) // the caller checks ctx
-	if second := r.trendOf(r.repeat(ctx, pages)); second != nil && second.symptom == first.symptom {
+	var pause time.Duration
+	if quick.unavailable {
+		pause = slowInterval
+	}
+	if second := r.trendOf(r.repeat(ctx, pages, pause)); second != nil && second.symptom == first.symptom {
 		return second
 	}
 	return nil
@@ -65,12 +72,14 @@ func cheapest(pages []*page) []*page {
 	return slices.DeleteFunc(pages, func(p *page) bool { return p.latency > limit })
 }
 
-func (r *run) repeat(ctx context.Context, pages []*page) (s series) {
+// repeat waits for pause before each pair, which does not count toward the time of the series.
+func (r *run) repeat(ctx context.Context, pages []*page, pause time.Duration) (s series) {
 	began := time.Now()
 	for s.pairs < seriesPairs && ctx.Err() == nil {
-		if s.pairs >= minPairs && time.Since(began) > seriesTime {
+		if s.pairs >= minPairs && time.Since(began) > seriesTime+time.Duration(s.pairs)*pause {
 			break
 		}
+		_ = backoff.Sleep(ctx, pause) // the loop checks ctx
 		stable, canary := r.pair(ctx, pages[s.pairs%len(pages)], false)
 		if stable.status == http.StatusTooManyRequests || canary.status == http.StatusTooManyRequests {
 			break
@@ -87,6 +96,9 @@ func (s *series) add(stable, canary *view) {
 	}
 	if fails(canary) {
 		s.canaryFailed++
+		s.unavailable = s.unavailable || canary.status == http.StatusServiceUnavailable
+		_, what := failureOf(&canary.response)
+		s.lastFailure = fmt.Sprintf("GET %s %s", routeOf(canary.url), what)
 	}
 	if stable.succeeded() && canary.succeeded() {
 		s.stableLatency = append(s.stableLatency, stable.latency)
@@ -102,7 +114,7 @@ func (r *run) trendOf(s series) *loss {
 	failure, slow := comparison.Failure.String(), comparison.Slow.String()
 	failsMore := s.canaryFailed >= minFailures && s.canaryFailed >= failureRatio*(s.stableFailed+1)
 	if failsMore && !comparison.Covers(r.accepted, failure) {
-		return &loss{failure, fmt.Sprintf("fails %d of %d requests", s.canaryFailed, s.pairs), fmt.Sprintf("fails %d", s.stableFailed)}
+		return &loss{failure, fmt.Sprintf("fails %d of %d requests (%s)", s.canaryFailed, s.pairs, s.lastFailure), fmt.Sprintf("fails %d", s.stableFailed)}
 	}
 	if len(s.canaryLatency) < minPairs || comparison.Covers(r.accepted, slow) {
 		return nil

@@ -3,6 +3,7 @@ package rehearsal
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ import (
 const (
 	// pairInterval limits each variant to 20 pages a second.
 	pairInterval = 50 * time.Millisecond
+	// slowInterval applies after status 503, which a rate limiter such as nginx's also returns.
+	slowInterval = 500 * time.Millisecond
 	// The first pass begins no page after firstPassTime, and a later round none after roundTime.
 	firstPassTime = 15 * time.Second
 	roundTime     = 5 * time.Second
@@ -39,6 +42,7 @@ type page struct {
 	loss     *loss // of the latest attempt; nil unless every attempt had one
 	attempts int   // in a row with the symptom of loss
 	lostKeys int
+	status   int           // of the canary's latest response
 	latency  time.Duration // of stable
 }
 
@@ -73,7 +77,11 @@ func (r *run) pair(ctx context.Context, p *page, withAssets bool) (stable, canar
 
 // attempt compares a page once. A page that stable does not serve every time proves nothing.
 func (r *run) attempt(ctx context.Context, p *page) {
+	if p.status == http.StatusServiceUnavailable {
+		_ = backoff.Sleep(ctx, slowInterval) // the callers check ctx
+	}
 	stable, canary := r.pair(ctx, p, true)
+	p.status = canary.status
 	previous := p.loss
 	p.loss = nil
 	if !stable.succeeded() {

@@ -229,7 +229,7 @@ func (x *EvaluateRequest) GetRehearsal() *Rehearsal {
 // What a check may request from the variants' addresses.
 type Rehearsal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The listed pages, "/" and the remembered ones, the most important first. At most 233.
+	// The listed pages, "/" and the remembered ones, the most important first. At most 265.
 	Pages         []*v1.Page `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
 	Exclude       []string   `protobuf:"bytes,2,rep,name=exclude,proto3" json:"exclude,omitempty"`                                   // path prefixes that must not be requested
 	Accepted      []string   `protobuf:"bytes,3,rep,name=accepted,proto3" json:"accepted,omitempty"`                                 // differences that must not cause a breach, as SYMPTOM or SYMPTOM:ROUTE

@@ -19,6 +19,9 @@ func (p *plan) resolveTemplate() *donav1.StartRolloutRequest {
 	}
 	template = proto.CloneOf(template)
 	template.Rehearse = stored.Rehearse
+	if stored.GetRehearse() && !p.doc.hasRolloutKey("rehearse_exclude") { // or the rehearsals would continue without them
+		template.RehearseExclude = stored.RehearseExclude
+	}
 	return template
 }
 

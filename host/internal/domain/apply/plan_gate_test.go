@@ -64,3 +64,24 @@ func TestFileWithoutAGate(t *testing.T) {
 		}
 	}
 }
+
+func TestOmittedRehearsalKeepsItsExclusions(t *testing.T) {
+	const stored = "gate: compare, rehearse: true, rehearse_exclude: [/jobs]"
+	for keys, want := range map[string]string{
+		"gate: compare":                         stored,
+		"gate: compare, rehearse_exclude: [/a]": "gate: compare, rehearse: true, rehearse_exclude: [/a]",
+		"gate: compare, rehearse: false":        "gate: compare, rehearse: false",
+	} {
+		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: []byte("{service: web, rollout: {" + keys + "}}")}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		template := func(keys string) *donav1.StartRolloutRequest {
+			return parseTemplate(t, "{service: web, rollout: {"+keys+"}}")
+		}
+		p := &plan{doc: docs[0], base: &state{template: template(stored)}, result: &donav1.ServiceChanges{}}
+		if got := p.resolveTemplate(); !proto.Equal(got, template(want)) {
+			t.Errorf("%q gives %v, want %s", keys, got, want)
+		}
+	}
+}

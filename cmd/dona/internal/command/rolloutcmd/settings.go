@@ -143,6 +143,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 			return nil, cliapp.Usagef("--%s %v", s.Flag, err)
 		}
 	}
+	if len(r.RehearsePaths)+len(r.RehearseExclude) > 0 && !r.GetRehearse() {
+		return nil, cliapp.Usagef("--rehearse-path and --rehearse-exclude require --rehearse")
+	}
 	if r.Analysis, err = queries.parse(a); err != nil {
 		return nil, err
 	}
