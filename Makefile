@@ -183,6 +183,15 @@ test-sites: ## test the proxy with Socket.IO clients, a certificate renewal and 
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/server/proxy -run 'TestSocketIO|TestCertificateRenewal'
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 30m ./cmd/internal/systest/verdict -run TestRegistry
 
+# The applications are installed first, because the releases run without a network.
+APPS_TEST = DONA_TEST_APPS=1 $(GO) -C cmd/internal/systest/apps test -v -count=1 -vet=off -timeout 60m
+
+.PHONY: test-apps
+test-apps: ## release real applications, with and without mistakes; accepts RUN; requires Linux and micromamba
+	@.ci/install chromium-headless-shell git ip nginx node npm unshare
+	$(APPS_TEST) -run '^TestInstall$$/$(value RUN)'
+	$(APPS_TEST) -run '^TestReleases$$/$(value RUN)' -exec "'$(CURDIR)/cmd/internal/systest/apps/testdata/isolate'"
+
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
   $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS))

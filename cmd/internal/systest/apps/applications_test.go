@@ -1,0 +1,169 @@
+//go:build linux
+
+package apps
+
+// An application is released from its old to its new version: once correctly, and once with each
+// mistake.
+//
+// Its scripts run in bash, in a directory of the version that starts as a copy of testdata/NAME.
+// The programs of the version's packages and of the tools are on PATH, and these variables are set:
+//
+//	PACKAGE    the directory of the version's packages
+//	VARIANT    v1 or v2
+//	PORT       the port to listen on
+//	DATA       a directory that the versions share
+//	SITE       the site's public URL, whose host name is SITE_HOST
+type application struct {
+	name     string
+	old, new string   // arguments of testdata/install
+	tools    string   // likewise, for programs that both versions or the visitors use
+	env      []string // for all scripts of a version
+
+	build   string // runs before each version starts
+	prepare string // runs once, after the build of the old version
+	serve   string
+	seed    client // stores the site's content through the old version
+	visit   client // what each visitor does
+
+	mistakes []mistake
+}
+
+// A mistake changes the deployment of the new version. The application's visit must fail with it.
+type mistake struct {
+	name   string
+	env    string // a variable for the application's scripts
+	after  string // a script that runs after the build
+	hidden bool   // no public page shows it, so either verdict is accepted
+}
+
+var django = application{
+	name:  "django",
+	old:   "conda python=3.11 django=3.2.24 gunicorn=23.0.0 whitenoise=6.6.0",
+	new:   "conda python=3.11 django=4.2.25 gunicorn=23.0.0 whitenoise=6.6.0",
+	env:   []string{"DJANGO_SETTINGS_MODULE=settings"},
+	build: `python -m django collectstatic --no-input`,
+	prepare: `python -m django migrate
+		export DJANGO_SUPERUSER_PASSWORD=` + password + `
+		for n in 1 2 3 4; do
+			python -m django createsuperuser --no-input --username user$n --email user$n@example.com
+		done`,
+	serve: `exec gunicorn --threads 4 --access-logfile access.log --bind 127.0.0.1:$PORT 'django.core.wsgi:get_wsgi_application()'`,
+	visit: open("/", "#login-form"),
+	mistakes: []mistake{
+		{name: "no-static-files", after: `rm -r static`},
+		{name: "no-static-manifest", env: "STORAGE=ManifestStaticFilesStorage", after: `rm static/staticfiles.json`},
+		{name: "wrong-allowed-hosts", env: "ALLOWED_HOST=staging.example.com"},
+	},
+}
+
+var applications = []application{
+	django,
+	{
+		name:  "gitea",
+		old:   "conda gitea=1.25.4",
+		new:   "conda gitea=1.25.5",
+		build: `./configure >app.ini`,
+		prepare: `gitea --config $PWD/app.ini migrate
+			gitea --config $PWD/app.ini admin user create --username team --email team@example.com --password ` + password,
+		serve: `exec gitea --config $PWD/app.ini web`,
+		seed: command(`git init --initial-branch main
+			echo '# Tools' >README.md
+			git add README.md
+			git -c user.name=team -c user.email=team@example.com commit --message 'Add a README'
+			git push http://team:` + password + `@${SITE#http://}/team/tools.git main`),
+		visit: all(
+			open("/", ".home"),
+			open("/team/tools", "#readme"),
+			command(`git clone $SITE/team/tools.git && test -f tools/README.md`),
+		),
+		mistakes: []mistake{
+			{name: "wrong-repository-root", env: "REPOSITORIES=repositories"},
+			{name: "wrong-root-url", env: "SUBPATH=/git"},
+			{name: "installer-page", env: "INSTALLED=false"},
+		},
+	},
+	{
+		name:  "json-server",
+		old:   "npm json-server@0.16.3",
+		new:   "npm json-server@0.17.4",
+		serve: `exec json-server db.json --host 127.0.0.1 --port $PORT $FLAGS`,
+		visit: all(call("/products", ""), call("/products/1", ""), call("/orders", `{"product": 1}`)),
+		mistakes: []mistake{
+			{name: "no-cors", env: "FLAGS=--noCors"},
+			{name: "empty-database", after: `cp empty.json db.json`},
+			{name: "read-only", env: "FLAGS=--read-only", hidden: true},
+		},
+	},
+	{
+		name:  "node-red",
+		old:   "npm node-red@3.1.15",
+		new:   "npm node-red@4.0.9",
+		serve: `exec node-red --userDir $PWD --port $PORT -D uiHost=127.0.0.1 -D editorTheme.tours=false $FLAGS flows.json`,
+		visit: all(open("/sensors", "#sensors"), open("/", ".red-ui-flow-node")),
+		mistakes: []mistake{
+			{name: "no-flows", after: `rm flows.json`},
+			{name: "wrong-admin-root", env: "FLAGS=-D httpAdminRoot=/admin"},
+		},
+	},
+	{
+		name:  "prometheus",
+		old:   "conda prometheus=2.14.0",
+		new:   "conda prometheus=2.34.0",
+		tools: "conda prometheus=2.34.0",
+		build: `echo "scrape_configs: [{job_name: self, scrape_interval: 5s, static_configs: [{targets: ['127.0.0.1:$PORT']}]}]" >prometheus.yml`,
+		serve: `exec prometheus --web.listen-address 127.0.0.1:$PORT $FLAGS`,
+		visit: all(
+			command(`promtool query instant $SITE up | grep self`),
+			call("/api/v1/label/job/values", ""),
+		),
+		mistakes: []mistake{
+			{name: "wrong-route-prefix", env: "FLAGS=--web.route-prefix=/prometheus"},
+			{name: "no-scrape-jobs", after: `echo 'scrape_configs: []' >prometheus.yml`},
+			{name: "wrong-cors-origin", env: "FLAGS=--web.cors.origin=https://staging.example.com"},
+		},
+	},
+	{
+		name: "swagger-ui",
+		old:  "npm swagger-ui-dist@4.19.1",
+		new:  "npm swagger-ui-dist@5.17.14",
+		build: `cp -r $PACKAGE/node_modules/swagger-ui-dist public
+			cp openapi.json swagger-initializer.js public
+			./configure >nginx.conf`,
+		serve: `exec nginx -p $PWD -c nginx.conf -e stderr`,
+		visit: open("/", ".opblock"),
+		mistakes: []mistake{
+			{name: "no-specification", after: `rm public/openapi.json`},
+			{name: "no-media-types", env: "TYPES="},
+			{name: "directory-listing", env: "ROOT=."},
+		},
+	},
+	{
+		name:  "verdaccio",
+		old:   "npm verdaccio@5.33.0",
+		new:   "npm verdaccio@6.1.6",
+		build: `./configure >config.yaml`,
+		serve: `exec verdaccio --config $PWD/config.yaml --listen 127.0.0.1:$PORT`,
+		seed: command(`echo '{"name": "part", "version": "1.0.0"}' >package.json
+			npm publish --registry $SITE --${SITE#http:}/:_authToken=none`),
+		visit: command(`npm install --registry $SITE --prefix . part`),
+		mistakes: []mistake{
+			{name: "wrong-url-prefix", env: "URL_PREFIX=/npm/"},
+			{name: "empty-storage", env: "STORAGE=./storage"},
+			{name: "login-required", env: "ACCESS=authenticated"},
+		},
+	},
+	{
+		name:  "vite",
+		old:   "npm vite@5.4.19",
+		new:   "npm vite@6.4.6",
+		tools: "npm serve@14.2.8",
+		build: `VITE_VERSION=$VARIANT vite build --base ${BASE:-/}`,
+		serve: `exec serve --single ${ROOT:-dist} --no-clipboard --listen tcp://127.0.0.1:$PORT`,
+		visit: open("/", "#app h1"),
+		mistakes: []mistake{
+			{name: "no-assets", after: `rm -r dist/assets`},
+			{name: "wrong-base", env: "BASE=/shop/"},
+			{name: "source-directory", env: "ROOT=."},
+		},
+	},
+}

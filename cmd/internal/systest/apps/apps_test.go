@@ -1,0 +1,167 @@
+//go:build linux
+
+// Package apps releases published versions of real applications, correctly and with ordinary
+// deployment mistakes, and checks each verdict. make test-apps runs it.
+package apps
+
+import (
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/systest"
+)
+
+const (
+	puppeteer = "npm puppeteer-core@24.10.0"
+	password  = "only-for-tests"
+
+	// A release mostly waits, except while its site starts.
+	maxStarting = 2
+
+	// Visitors come often while a mistake should be found, and then as on a quiet site.
+	rollbackLimit = time.Minute
+	busyInterval  = 10 * time.Second
+	quietInterval = time.Minute
+)
+
+func requireTarget(t *testing.T) {
+	if os.Getenv("DONA_TEST_APPS") == "" {
+		t.Skip("installs and releases real applications; run make test-apps")
+	}
+}
+
+// install returns the directory of some packages. It needs the network only the first time.
+func install(t *testing.T, packages string) string {
+	t.Helper()
+	var log strings.Builder
+	cmd := exec.CommandContext(t.Context(), "testdata/install", strings.Fields(packages)...)
+	cmd.Stderr = &log
+	directory, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("cannot install %s: %v\n%s", packages, err, &log)
+	}
+	return strings.TrimSpace(string(directory))
+}
+
+// TestInstall downloads everything that TestReleases requires.
+func TestInstall(t *testing.T) {
+	requireTarget(t)
+	systest.Programs(t)
+	install(t, puppeteer)
+	for _, app := range applications {
+		t.Run(app.name, func(t *testing.T) {
+			install(t, app.old)
+			install(t, app.new)
+			if app.tools != "" {
+				install(t, app.tools)
+			}
+		})
+	}
+}
+
+func TestReleases(t *testing.T) {
+	requireTarget(t)
+	interfaces, err := net.Interfaces()
+	systest.Must(t, err)
+	for _, device := range interfaces {
+		if device.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp {
+			t.Fatalf("%s is up, but the applications must have only loopback; run make test-apps", device.Name)
+		}
+	}
+	cluster := systest.New(t, systest.Programs(t)).StartClusterOn(nil, "", "host")
+	browser := startBrowser(t, cluster.System)
+
+	var results table
+	var running sync.WaitGroup
+	starting := make(chan struct{}, maxStarting)
+	start := func(app application, name string, test func(*site) result) {
+		starting <- struct{}{}
+		started := sync.OnceFunc(func() { <-starting })
+		running.Go(func() {
+			defer started()
+			t.Run(app.name+"/"+name, func(t *testing.T) {
+				row := result{verdict: "none", reason: "the test failed before a verdict"}
+				defer func() { results.add(app.name, name, row, t.Failed()) }()
+				s := startSite(t, cluster, browser, app, name)
+				started()
+				row = test(s)
+			})
+		})
+	}
+
+	// The slowest start first.
+	start(django, "empty-database", releaseBehindLogin)
+	for _, app := range applications {
+		start(app, "healthy", releaseHealthy)
+	}
+	for _, hidden := range []bool{true, false} {
+		for _, app := range applications {
+			for _, m := range app.mistakes {
+				if m.hidden == hidden {
+					start(app, m.name, m.release)
+				}
+			}
+		}
+	}
+	running.Wait()
+	systest.Must(t, results.print(os.Stdout))
+}
+
+// visitInTurn is the traffic of a release: one visit, and the time until the next.
+func (s *site) visitInTurn(n int, elapsed time.Duration) (time.Duration, error) {
+	err := s.app.visit(s.visitors[n%len(s.visitors)])
+	if elapsed < rollbackLimit {
+		return busyInterval, err
+	}
+	return quietInterval, err
+}
+
+func releaseHealthy(s *site) result {
+	r := s.release(mistake{}, s.visitInTurn)
+	if r.verdict != promoted {
+		s.t.Errorf("a healthy upgrade was not promoted: %s: %s", r.verdict, r.reason)
+		return r
+	}
+	if err := s.app.visit(s.newVisitor(s.proxy)); err != nil {
+		s.t.Errorf("the promoted version does not work: %v", err)
+	}
+	return r
+}
+
+func (m mistake) release(s *site) result {
+	r := s.release(m, s.visitInTurn)
+	r.harmed = s.canaryRequests()
+	r.hidden = m.hidden
+	switch {
+	case m.hidden && r.verdict == promoted:
+	case r.verdict != rolledBack:
+		s.t.Errorf("the mistake was not rolled back: %s: %s", r.verdict, r.reason)
+	case m.hidden:
+	case r.harmed > 0:
+		s.t.Errorf("%d requests reached the broken version", r.harmed)
+	case r.elapsed > rollbackLimit:
+		s.t.Errorf("the rollback took %s, want at most %s", r.elapsed, rollbackLimit)
+	}
+	s.confirmBroken(m)
+	return r
+}
+
+// confirmBroken checks the case itself: without Dodona, a visit to the broken version must fail.
+func (s *site) confirmBroken(m mistake) {
+	s.stopVersions()
+	v := s.build("control", s.app.new, m)
+	s.Start(s.name+"-control", v.env, "bash", v.script(s.app.serve)...)
+	v.awaitListener(s.t)
+	time.Sleep(startupTime)
+	err := s.app.visit(s.newVisitor(v.address))
+	if err == nil {
+		s.t.Error("the case is invalid: a visit to the broken version works")
+		return
+	}
+	s.t.Logf("without Dodona, a visit fails: %v", err)
+}

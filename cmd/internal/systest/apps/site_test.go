@@ -1,0 +1,209 @@
+//go:build linux
+
+package apps
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/dodona-project/dodona/internal/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	promoted   = "PROMOTED"
+	rolledBack = "ROLLED_BACK"
+
+	visitorCount = 4
+	maxRollout   = 20 * time.Minute
+	startupTime  = 15 * time.Second // for an application that listens before it has data
+	reportTime   = 15 * time.Second // for the proxy to report the visits before a release
+)
+
+// A site is one service with its own proxy and the default rollout settings.
+type site struct {
+	systest.Cluster
+	t        *testing.T
+	app      application
+	name     string
+	host     string // the public host name
+	proxy    string // the address of dona proxy
+	browser  string // the URL of testdata/browser.mjs
+	identity string
+	tools    string // a prefix for PATH
+	versions []*systest.Process
+	visitors []*visitor
+	clients  int // the number of client addresses in use
+}
+
+// startSite serves the application's old version, which two visitors then use.
+func startSite(t *testing.T, cluster *systest.Cluster, browser string, app application, release string) *site {
+	s := &site{Cluster: *cluster, t: t, app: app, name: app.name + "-" + release, host: app.name + ".test", browser: browser}
+	s.System = cluster.For(t)
+	s.proxy = s.Address()
+	s.identity = s.Enroll(s.name, "svc/"+s.name)
+	if app.tools != "" {
+		s.tools = programDirs(install(t, app.tools))
+	}
+	systest.Must(t, os.MkdirAll(s.Path(s.name, "data"), 0o700))
+	s.Start(s.name+"-proxy", nil, s.Program("dona"), "proxy", "--host", s.Hosts[0].GRPC, "--identity", s.Enroll(s.name+"-proxy", "svc/edge"),
+		"--listen", s.proxy, "--service", s.name, "--sticky", "--no-via", "--access-log", s.Path(s.name, "access.log"))
+
+	first := s.build("v1", app.old, mistake{})
+	s.runScript(first, app.prepare)
+	s.run(first)
+	s.MustDona("rollout watch --variant v1 --max-wait 3m", s.name)
+	for range visitorCount {
+		s.visitors = append(s.visitors, s.newVisitor(s.proxy))
+	}
+	systest.Eventually(t, s.visitors[0].reachSite)
+	if app.seed != nil {
+		systest.Must(t, app.seed(s.visitors[0]))
+	}
+	systest.Eventually(t, func() error { return app.visit(s.visitors[0]) })
+	systest.Must(t, app.visit(s.visitors[1]))
+	return s
+}
+
+// A version is a directory from which an application is ready to start.
+type version struct {
+	variant, directory, address string
+	env                         []string
+}
+
+func programDirs(directory string) string {
+	return directory + "/bin:" + directory + "/node_modules/.bin:"
+}
+
+func (s *site) build(variant, packages string, m mistake) version {
+	v := version{variant: variant, directory: s.Path(s.name, variant), address: s.Address()}
+	installed := install(s.t, packages)
+	_, port, err := net.SplitHostPort(v.address)
+	systest.Must(s.t, err)
+	v.env = slices.Concat(s.app.env, []string{
+		"PATH=" + programDirs(installed) + s.tools + os.Getenv("PATH"),
+		"HOME=" + v.directory,
+		"PACKAGE=" + installed,
+		"VARIANT=" + variant,
+		"PORT=" + port,
+		"DATA=" + s.Path(s.name, "data"),
+		"SITE=http://" + s.host,
+		"SITE_HOST=" + s.host,
+		"NO_UPDATE_CHECK=1",
+		"NO_UPDATE_NOTIFIER=1",
+	})
+	if m.env != "" {
+		v.env = append(v.env, m.env)
+	}
+	systest.Must(s.t, os.Mkdir(v.directory, 0o700))
+	files := "testdata/" + s.app.name
+	if _, err := os.Stat(files); err == nil {
+		systest.Must(s.t, os.CopyFS(v.directory, os.DirFS(files)))
+	}
+	s.runScript(v, s.app.build+"\n"+m.after)
+	return v
+}
+
+// script returns the arguments with which bash runs a script in the version's directory.
+func (v version) script(text string) []string {
+	return []string{"-ec", "cd \"$0\"\n" + text, v.directory}
+}
+
+func (s *site) runScript(v version, text string) {
+	if output, code := s.Exec(v.env, "bash", v.script(text)...); code != 0 {
+		s.t.Fatalf("%s exited with %d:\n%s", text, code, output)
+	}
+}
+
+func (v version) awaitListener(t *testing.T) {
+	systest.Eventually(t, func() error {
+		conn, err := net.Dial("tcp", v.address)
+		if err != nil {
+			return fmt.Errorf("%s does not listen: %w", v.variant, err)
+		}
+		return conn.Close()
+	})
+}
+
+// run starts a version under dona run, and waits until it listens.
+func (s *site) run(v version) {
+	args := []string{"run", s.name, "--host", s.Hosts[0].GRPC, "--identity", s.identity,
+		"--variant", v.variant, "--address", v.address, "--rehearse", "--", "bash"}
+	process := s.Start(s.name+"-"+v.variant, v.env, s.Program("dona"), append(args, v.script(s.app.serve)...)...)
+	s.versions = append(s.versions, process)
+	v.awaitListener(s.t)
+}
+
+func (s *site) stopVersions() {
+	for _, process := range s.versions {
+		process.Stop(systest.Patience)
+	}
+}
+
+// traffic makes the nth visit of a release, and returns the time from its start to the next one.
+type traffic func(n int, elapsed time.Duration) (time.Duration, error)
+
+// release starts the new version, and sends traffic until the rollout has a verdict. The clock
+// starts when the new version listens.
+func (s *site) release(m mistake, visit traffic) (r result) {
+	next := s.build("v2", s.app.new, m)
+	time.Sleep(reportTime)
+	s.run(next)
+	start := time.Now()
+	watch := s.Start(s.name+"-watch", nil, s.Program("dona"), "rollout", "watch", s.name, "--host", s.Hosts[0].GRPC,
+		"--identity", s.Admin, "--variant", "v2", "--max-wait", maxRollout.String())
+	ended := make(chan time.Duration, 1)
+	go func() {
+		for watch.PID() != 0 {
+			time.Sleep(100 * time.Millisecond)
+		}
+		ended <- time.Since(start)
+	}()
+
+	for r.elapsed == 0 {
+		began := time.Now()
+		interval, err := visit(r.visits, began.Sub(start))
+		r.visits++
+		if err != nil {
+			r.failedVisits++
+			s.t.Logf("the visit at %.0f s failed: %v", began.Sub(start).Seconds(), err)
+		}
+		select {
+		case r.elapsed = <-ended:
+		case <-time.After(max(time.Until(began.Add(interval)), time.Second)):
+		}
+	}
+
+	s.t.Log("\n" + watch.Output())
+	detail := &donav1.RolloutDetail{}
+	report := s.MustDona("rollout report --json --variant v2", s.name)
+	systest.Must(s.t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(report, detail))
+	r.verdict = strings.TrimPrefix(detail.GetStatus().GetState().String(), "STATE_")
+	r.reason = detail.GetStatus().GetReason()
+	return r
+}
+
+// canaryRequests counts the visitors' requests to v2 in the proxy's access log.
+func (s *site) canaryRequests() int {
+	log, err := os.ReadFile(s.Path(s.name, "access.log"))
+	systest.Must(s.t, err)
+	variants := map[string]int{}
+	for line := range bytes.Lines(log) {
+		var entry struct{ Variant string }
+		systest.Must(s.t, json.Unmarshal(line, &entry))
+		variants[entry.Variant]++
+	}
+	if variants["v1"] == 0 {
+		s.t.Error("the access log does not show the requests to v1")
+	}
+	return variants["v2"]
+}

@@ -1,0 +1,1 @@
+window.onload = () => SwaggerUIBundle({ url: "/openapi.json", dom_id: "#swagger-ui", validatorUrl: null });
