@@ -9,6 +9,7 @@ package apps
 // The programs of the version's packages and of the tools are on PATH, and these variables are set:
 //
 //	PACKAGE    the directory of the version's packages
+//	TOOLS      the directory of the tools
 //	VARIANT    v1 or v2
 //	PORT       the port to listen on
 //	DATA       a directory that the versions share
@@ -36,6 +37,8 @@ type mistake struct {
 	hidden bool   // no public page shows it, so either verdict is accepted
 }
 
+const hexoPlugins = "hexo-generator-index@3.0.0 hexo-renderer-ejs@2.0.0 hexo-renderer-stylus@3.0.1 hexo-theme-landscape@1.0.0"
+
 var django = application{
 	name:  "django",
 	old:   "conda python=3.11 django=3.2.24 gunicorn=23.0.0 whitenoise=6.6.0",
@@ -43,10 +46,8 @@ var django = application{
 	env:   []string{"DJANGO_SETTINGS_MODULE=settings"},
 	build: `python -m django collectstatic --no-input`,
 	prepare: `python -m django migrate
-		export DJANGO_SUPERUSER_PASSWORD=` + password + `
-		for n in 1 2 3 4; do
-			python -m django createsuperuser --no-input --username user$n --email user$n@example.com
-		done`,
+		python -m django shell -c "from django.contrib.auth.models import User
+for n in '1234': User.objects.create_superuser('user' + n, password='` + password + `')"`,
 	serve: `exec gunicorn --threads 4 --access-logfile access.log --bind 127.0.0.1:$PORT 'django.core.wsgi:get_wsgi_application()'`,
 	visit: open("/", "#login-form"),
 	mistakes: []mistake{
@@ -164,6 +165,63 @@ var applications = []application{
 			{name: "no-assets", after: `rm -r dist/assets`},
 			{name: "wrong-base", env: "BASE=/shop/"},
 			{name: "source-directory", env: "ROOT=."},
+		},
+	},
+	{
+		name:  "docsify",
+		old:   "conda caddy=2.11.1",
+		new:   "conda caddy=2.11.2",
+		tools: "npm docsify@4.13.1",
+		build: `cp -r $TOOLS/node_modules/docsify/lib public
+			./configure >Caddyfile`,
+		serve: `exec caddy run`,
+		visit: open("/", "h1#handbook"),
+		mistakes: []mistake{
+			{name: "no-content", after: `rm public/README.md`},
+			{name: "wrong-domain", env: "DOMAIN=staging.example.com"},
+			{name: "no-library", after: `rm -r public/lib`},
+		},
+	},
+	{
+		name:  "hexo",
+		old:   "npm hexo@6.3.0 " + hexoPlugins,
+		new:   "npm hexo@7.3.0 " + hexoPlugins,
+		tools: "npm serve@14.2.8",
+		build: `ln -s $PACKAGE/node_modules .
+			sed 's/^{/{"hexo": {},/' $PACKAGE/package.json | grep -vF "${OMIT:-no plugin}" >package.json
+			./configure >_config.yml
+			hexo generate`,
+		serve: `exec serve public --no-clipboard --listen tcp://127.0.0.1:$PORT`,
+		visit: all(open("/", ".article-title"), open("/opening/", ".article-title")),
+		mistakes: []mistake{
+			{name: "missing-theme", env: "THEME=next"},
+			{name: "no-style-renderer", env: "OMIT=hexo-renderer-stylus"},
+			{name: "no-template-renderer", env: "OMIT=hexo-renderer-ejs"},
+		},
+	},
+	{
+		name: "jupyter",
+		old:  "conda python=3.11 notebook=7.4.7",
+		new:  "conda python=3.11 notebook=7.5.6",
+		serve: `exec jupyter-notebook --no-browser --ip 127.0.0.1 --port $PORT --notebook-dir ${ROOT:-notebooks} \
+			--ServerApp.local_hostnames ${DOMAIN:-$SITE_HOST} --IdentityProvider.token="$TOKEN"`,
+		visit: open("/", `.jp-DirListing-item[title*="sales.ipynb"]`),
+		mistakes: []mistake{
+			{name: "token-required", env: "TOKEN=" + password},
+			{name: "wrong-host-name", env: "DOMAIN=staging.example.com"},
+			{name: "empty-directory", after: `rm notebooks/*`},
+		},
+	},
+	{
+		name:  "tiddlywiki",
+		old:   "npm tiddlywiki@5.2.7",
+		new:   "npm tiddlywiki@5.3.6",
+		serve: `exec tiddlywiki ${WIKI:-wiki} --listen host=127.0.0.1 port=$PORT $FLAGS`,
+		visit: open("/", `.tc-tiddler-exists[data-tiddler-title="Welcome"]`),
+		mistakes: []mistake{
+			{name: "wrong-directory", env: "WIKI=."},
+			{name: "wrong-path-prefix", env: "FLAGS=path-prefix=/wiki"},
+			{name: "login-required", env: "FLAGS=username=team password=" + password},
 		},
 	},
 }

@@ -48,7 +48,7 @@ func command(script string) client {
 		cmd.Dir = home
 		cmd.WaitDelay = time.Second
 		cmd.Env = []string{
-			"PATH=" + v.site.tools + os.Getenv("PATH"),
+			"PATH=" + programDirs(v.site.tools) + os.Getenv("PATH"),
 			"HOME=" + home,
 			"SITE=" + v.url(""),
 			"http_proxy=" + v.proxy,
@@ -97,7 +97,9 @@ func inBrowser(path string, template browserStep) client {
 		if err != nil {
 			return err
 		}
-		browser := http.Client{Timeout: 2 * systest.Patience}
+		// Node.js could close an idle connection while it is reused.
+		transport := &http.Transport{DisableKeepAlives: true}
+		browser := http.Client{Transport: transport, Timeout: 2 * systest.Patience}
 		response, err := browser.Post(v.site.browser, "application/json", bytes.NewReader(body))
 		if err != nil {
 			return err

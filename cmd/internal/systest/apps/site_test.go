@@ -39,7 +39,7 @@ type site struct {
 	proxy    string // the address of dona proxy
 	browser  string // the URL of testdata/browser.mjs
 	identity string
-	tools    string // a prefix for PATH
+	tools    string // the directory of the application's tools, if any
 	versions []*systest.Process
 	visitors []*visitor
 	clients  int // the number of client addresses in use
@@ -52,7 +52,7 @@ func startSite(t *testing.T, cluster *systest.Cluster, browser string, app appli
 	s.proxy = s.Address()
 	s.identity = s.Enroll(s.name, "svc/"+s.name)
 	if app.tools != "" {
-		s.tools = programDirs(install(t, app.tools))
+		s.tools = install(t, app.tools)
 	}
 	systest.Must(t, os.MkdirAll(s.Path(s.name, "data"), 0o700))
 	s.Start(s.name+"-proxy", nil, s.Program("dona"), "proxy", "--host", s.Hosts[0].GRPC, "--identity", s.Enroll(s.name+"-proxy", "svc/edge"),
@@ -80,7 +80,11 @@ type version struct {
 	env                         []string
 }
 
+// programDirs returns a prefix for PATH.
 func programDirs(directory string) string {
+	if directory == "" {
+		return ""
+	}
 	return directory + "/bin:" + directory + "/node_modules/.bin:"
 }
 
@@ -90,9 +94,10 @@ func (s *site) build(variant, packages string, m mistake) version {
 	_, port, err := net.SplitHostPort(v.address)
 	systest.Must(s.t, err)
 	v.env = slices.Concat(s.app.env, []string{
-		"PATH=" + programDirs(installed) + s.tools + os.Getenv("PATH"),
+		"PATH=" + programDirs(installed) + programDirs(s.tools) + os.Getenv("PATH"),
 		"HOME=" + v.directory,
 		"PACKAGE=" + installed,
+		"TOOLS=" + s.tools,
 		"VARIANT=" + variant,
 		"PORT=" + port,
 		"DATA=" + s.Path(s.name, "data"),
@@ -188,7 +193,7 @@ func (s *site) release(m mistake, visit traffic) (r result) {
 	report := s.MustDona("rollout report --json --variant v2", s.name)
 	systest.Must(s.t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(report, detail))
 	r.verdict = strings.TrimPrefix(detail.GetStatus().GetState().String(), "STATE_")
-	r.reason = detail.GetStatus().GetReason()
+	r.reason, _, _ = strings.Cut(detail.GetStatus().GetReason(), "; if that is intended")
 	return r
 }
 

@@ -62,6 +62,7 @@ async function perform(step) {
   const page = await contexts.get(step.proxy).newPage();
   try {
     page.setDefaultTimeout(60_000);
+    page.on("dialog", (dialog) => dialog.dismiss().catch(console.error));
     await { open, logIn, call }[step.action](page, step);
   } finally {
     await page.close();
