@@ -99,10 +99,10 @@ func TestReleases(t *testing.T) {
 	for _, app := range applications {
 		start(app, "healthy", releaseHealthy)
 	}
-	for _, hidden := range []bool{true, false} {
+	for _, excused := range []bool{true, false} {
 		for _, app := range applications {
 			for _, m := range app.mistakes {
-				if m.hidden == hidden {
+				if (m.excuse != "") == excused {
 					start(app, m.name, m.release)
 				}
 			}
@@ -136,12 +136,12 @@ func releaseHealthy(s *site) result {
 func (m mistake) release(s *site) result {
 	r := s.release(m, s.visitInTurn)
 	r.harmed = s.canaryRequests()
-	r.hidden = m.hidden
+	r.excuse = m.excuse
 	switch {
-	case m.hidden && r.verdict == promoted:
+	case m.excuse != "" && r.verdict == promoted:
 	case r.verdict != rolledBack:
 		s.t.Errorf("the mistake was not rolled back: %s: %s", r.verdict, r.reason)
-	case m.hidden:
+	case m.excuse != "":
 	case r.harmed > 0:
 		s.t.Errorf("%d requests reached the broken version", r.harmed)
 	case r.elapsed > rollbackLimit:

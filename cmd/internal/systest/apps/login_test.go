@@ -41,7 +41,7 @@ func releaseBehindLogin(s *site) result {
 	log, err := os.ReadFile(s.Path(s.name, "v2", "access.log"))
 	systest.Must(s.t, err)
 	r.harmed = len(adminPageView.FindAll(log, -1))
-	r.hidden = true
+	r.excuse = notPublic
 	if r.verdict != rolledBack {
 		s.t.Errorf("the empty database was not rolled back: %s: %s", r.verdict, r.reason)
 	}

@@ -18,7 +18,7 @@ type result struct {
 	elapsed              time.Duration
 	harmed               int // visitors' requests that reached a broken version
 	visits, failedVisits int
-	hidden               bool // no public page shows the mistake
+	excuse               string // why the rehearsal cannot find the mistake
 }
 
 // A table collects the results of concurrent releases.
@@ -28,8 +28,8 @@ type table struct {
 }
 
 func (t *table) add(app, release string, r result, failed bool) {
-	if r.hidden {
-		release += " (not public)"
+	if r.excuse != "" {
+		release += " (" + r.excuse + ")"
 	}
 	test := "ok"
 	if failed {
