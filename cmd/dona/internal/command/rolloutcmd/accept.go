@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -31,7 +32,8 @@ with automatic rollouts queues the variant again. Start its instances again if
 they have exited.
 
 The symptoms are failure, not-found, client-error, denied, redirect-loop, redirect,
-empty, graphql-error and slow. "dona rollout report" lists the routes.
+empty, graphql-error and slow, and in a rehearsal also media-type, asset and cors.
+"dona rollout report" lists the routes.
 
 The difference "migration" declares that the previous version must get no requests
 after the promotion to find out whether it does better.`,
@@ -93,8 +95,12 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 		}); err != nil {
 			next = "cannot read its state: " + err.Error()
 		}
+		line := fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(strings.Join(accepted, ", "), "the difference"), variant)
+		if len(request.Differences) == 0 && strings.HasPrefix(rollout.GetReason(), rehearsal.CheckName) {
+			line += ", and any other page on which the rehearsal found that symptom"
+		}
 		return []string{
-			render.Clean(fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(strings.Join(accepted, ", "), "the difference"), variant)),
+			render.Clean(line),
 			render.Clean(next),
 		}
 	})
