@@ -72,7 +72,7 @@ func TestOmittedRehearsalKeepsItsExclusions(t *testing.T) {
 		"gate: compare, rehearse_exclude: [/a]": "gate: compare, rehearse: true, rehearse_exclude: [/a]",
 		"gate: compare, rehearse: false":        "gate: compare, rehearse: false",
 	} {
-		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: []byte("{service: web, rollout: {" + keys + "}}")}})
+		docs, err := parse([]*donav1.ServiceFile{{Name: "web.yaml", Content: "{service: web, rollout: {" + keys + "}}"}})
 		if err != nil {
 			t.Fatal(err)
 		}
