@@ -132,6 +132,7 @@ func TestBenchmark(t *testing.T) {
 			if c.rate > 0 {
 				c.before = min(max(time.Duration(600/c.rate)*time.Second, 15*time.Second), 20*time.Minute)
 			}
+			c.countsHarm = true
 			gate := c.gate
 			if c.rehearse {
 				gate += " with rehearsal"

@@ -115,7 +115,7 @@ func TestSecondOpinions(t *testing.T) {
 	for status, protects := range map[int]bool{500: true, 404: true, 403: false, 302: false} {
 		for seed := range uint64(5) {
 			broken := behindLogin(func(x *exchange) { x.status = status })
-			scenario{trace: steady, rate: 0.05, rehearse: true, release: broken, seed: seed, before: 2 * time.Hour}.run(t, func(t *testing.T, s *simulation) {
+			scenario{trace: steady, rate: 0.05, rehearse: true, countsHarm: true, release: broken, seed: seed, before: 2 * time.Hour}.run(t, func(t *testing.T, s *simulation) {
 				s.expect(time.Hour, rolledBack, "on v2 and never worked there; v1 served [56] of the same [56] requests")
 				if s.canaryRequests > 6 || protects != (s.harmed == 0) {
 					t.Errorf("status %d: the canary got %d requests and harmed %d", status, s.canaryRequests, s.harmed)

@@ -46,6 +46,10 @@ type scenario struct {
 	patience  time.Duration // after which a client gives up; 0 = never
 	before    time.Duration // how long stable has traffic before the rollout
 
+	// countsHarm also calls the release's respond for requests that were not sent, so it does not
+	// suit a test that records requests there.
+	countsHarm bool
+
 	begin    func(*simulation)                 // optional; starts the rollout in another way
 	settings func(*donav1.StartRolloutRequest) // optional
 	reports  func(*donav1.CallOutcome)         // optional
@@ -222,7 +226,7 @@ func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
 	response := &httptest.ResponseRecorder{}
 	proxy.Forward(response, req, &result)
 	s.mu.Lock()
-	if result.Endpoint.Variant == canary && s.harms(*x) {
+	if s.countsHarm && result.Endpoint.Variant == canary && s.harms(*x) {
 		s.harmed++
 	}
 	if cookie, _, set := strings.Cut(response.Header().Get("Set-Cookie"), ";"); set {
