@@ -5,4 +5,8 @@
 #     file: the test's path in the release
 #     old: text that occurs once in that file
 #     new: its replacement
-corrections: []
+corrections:
+  - change: The list of built-in analysis plugins
+    file: cmd/dona/internal/cli/testdata/host/plugin.txt
+    old: "available: dona-compare, exec"
+    new: "available: dona-compare, dona-rehearsal, exec"
