@@ -21,8 +21,7 @@ import (
 const (
 	reactionLimit   = 20 * time.Second // to start, reconnect, detect a dead proxy or extract one
 	assignmentLimit = 30 * time.Second // to check and assign all proxies
-	// A gateway may drain for 2 s, wait 5 s more for the hosts to take its proxies back, and then report.
-	shutdownLimit = 12 * time.Second
+	shutdownLimit   = 6 * time.Second
 )
 
 const (
