@@ -29,6 +29,7 @@ type assetKind int
 const (
 	script assetKind = iota
 	module
+	mappedModule // on a page with an import map, which can change what its imports mean
 	styleSheet
 )
 
@@ -40,10 +41,17 @@ type asset struct {
 // A brokenAsset is one that a browser could not use.
 type brokenAsset struct{ path, problem string }
 
+// An assetResult is what loading an asset has shown.
+type assetResult struct {
+	problem string // why a browser could not use it, or ""
+	imports []asset
+}
+
 // findAssets lists the scripts and style sheets that a browser would load for a page.
 func findAssets(page *url.URL, body []byte) (assets []asset) {
 	base := page
 	inert := 0 // the depth of template elements
+	hasImportMap := bytes.Contains(body, []byte("importmap"))
 	tokens := html.NewTokenizer(bytes.NewReader(body))
 	for tokens.Next() != html.ErrorToken {
 		token := tokens.Token()
@@ -56,6 +64,9 @@ func findAssets(page *url.URL, body []byte) (assets []asset) {
 		reference, kind := referenceOf(token)
 		if reference == "" || inert > 0 {
 			continue
+		}
+		if kind == module && hasImportMap {
+			kind = mappedModule
 		}
 		target, err := base.Parse(reference)
 		switch {
@@ -104,15 +115,22 @@ func isJavaScript(mediaType string) bool {
 	return strings.HasSuffix(mediaType, "javascript") || strings.HasSuffix(mediaType, "ecmascript")
 }
 
-// loadAssets requests a page's own assets from the variant that served it.
+// loadAssets requests a page's own assets from the variant that served it, and then their imports.
 func (v *variant) loadAssets(ctx context.Context, page *url.URL, assets []asset) (working int, broken []brokenAsset) {
 	began := time.Now()
-	for _, a := range assets {
+	seen := map[string]bool{}
+	for queue := slices.Clone(assets); len(queue) > 0; queue = queue[1:] {
 		if working+len(broken) == maxAssets || time.Since(began) > assetTime {
 			break
 		}
-		problem, tested := v.testAsset(ctx, page, a)
-		switch {
+		a := queue[0]
+		if seen[a.url.String()] {
+			continue
+		}
+		seen[a.url.String()] = true
+		result, tested := v.testAsset(ctx, page, a)
+		queue = append(queue, result.imports...)
+		switch problem := result.problem; {
 		case !tested:
 		case problem == "":
 			working++
@@ -125,29 +143,37 @@ func (v *variant) loadAssets(ctx context.Context, page *url.URL, assets []asset)
 	return working, broken
 }
 
-// testAsset returns why a browser could not use an asset, or "".
-func (v *variant) testAsset(ctx context.Context, page *url.URL, a asset) (problem string, tested bool) {
+// testAsset loads an asset once in each round.
+func (v *variant) testAsset(ctx context.Context, page *url.URL, a asset) (result assetResult, tested bool) {
 	isStatic := routename.StaticExtension(a.url.Path) != "" // its name may contain a hash, or any word
 	allowed := isStatic && !safepath.Excluded(a.url.Path, v.exclude) || safepath.Safe(a.url.Path, v.exclude)
 	switch {
 	case isLocal(a.url) && !isLocal(page):
-		return "is on the visitor's own machine", true
+		return assetResult{problem: "is on the visitor's own machine"}, true
 	case !allowed, leavesSite(page, a.url):
-		return "", false
+		return result, false
 	case a.url.Scheme != page.Scheme:
-		return "browsers block on an HTTPS page, because its URL has http://", true
+		return assetResult{problem: "browsers block on an HTTPS page, because its URL has http://"}, true
 	}
 	key := a.url.String()
-	if problem, known := v.assets[key]; known {
-		return problem, true
+	if earlier, known := v.assets[key]; known {
+		return earlier, true
 	}
-	r := v.get(ctx, a.url, &donav1.Page{MediaType: "*/*"}, 1)
+	limit := int64(1)
+	if a.kind == module {
+		limit = moduleHead
+	}
+	r := v.get(ctx, a.url, &donav1.Page{MediaType: "*/*"}, limit)
 	rateLimited := r.status == http.StatusTooManyRequests || r.status == http.StatusServiceUnavailable
 	if r.redirect != nil || rateLimited { // a redirect may lead to a CDN
-		return "", false
+		return result, false
 	}
-	v.assets[key] = assetProblem(a.kind, &r)
-	return v.assets[key], true
+	result.problem = assetProblem(a.kind, &r)
+	if result.problem == "" && a.kind == module {
+		result.imports, result.problem = findImports(r.url, r.body)
+	}
+	v.assets[key] = result
+	return result, true
 }
 
 func assetProblem(kind assetKind, r *response) string {
@@ -156,7 +182,7 @@ func assetProblem(kind assetKind, r *response) string {
 		return what
 	}
 	wrongStyle := kind == styleSheet && r.mediaType != "text/css" && r.mediaType != ""
-	wrongModule := kind == module && !isJavaScript(r.mediaType)
+	wrongModule := (kind == module || kind == mappedModule) && !isJavaScript(r.mediaType)
 	switch {
 	case r.mediaType == mediaHTML:
 		return "returns HTML"

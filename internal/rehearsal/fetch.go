@@ -66,7 +66,7 @@ type variant struct {
 	endpoint string // of the current page and its assets
 	visits   int
 	requests int
-	assets   map[string]string // the problem of each asset that was loaded in this round, or ""
+	assets   map[string]assetResult // of this round, by URL
 }
 
 // A response is the result of a request and its redirects.

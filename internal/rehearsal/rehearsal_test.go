@@ -54,6 +54,8 @@ var filler = strings.Repeat("text ", 200)
 
 func pageWith(head string) http.HandlerFunc { return respond("text/html; charset=utf-8", head+filler) }
 
+func moduleWith(source string) http.HandlerFunc { return respond("text/javascript", source) }
+
 const jsonType = "application/json"
 
 // shop returns a working site with some changes. A nil handler removes a path.
@@ -200,6 +202,9 @@ func TestDifferences(t *testing.T) {
 		"blank site":     {site{"/assets/app.js": index}, `^GET / on v2 loads /assets/app.js, which returns HTML; it works on v1$`, "asset:GET /"},
 		"missing style":  {site{"/style.css": nil}, `loads /style.css, which returns 404`, "asset:GET /"},
 		"module as text": {site{"/assets/app.js": respond("text/plain", "1")}, `has the media type "text/plain"`, "asset:GET /"},
+		"source files":   {site{"/assets/app.js": moduleWith("// Entry.\nimport '../style.css';")}, `loads /style.css, which has the media type "text/css"`, "asset:GET /"},
+		"missing chunk":  {site{"/assets/app.js": moduleWith(`import{a as b}from"./app.js";import*as c from"./c.js";`)}, `loads /assets/c.js, which returns 404`, "asset:GET /"},
+		"not bundled":    {site{"/assets/app.js": moduleWith("/** App. */ import React, {\n useState } from 'react'")}, `imports "react"`, "asset:GET /"},
 		"wrong base":     {site{"/": pageWith(`<base href="/app/"><script src="main.js"></script>`)}, `loads /app/main.js`, "asset:GET /"},
 		"absolute URL":   {site{"/": pageWith(`<script src="https://example.com/gone.js"></script>`)}, `loads /gone.js`, "asset:GET /"},
 		"mixed content":  {site{"/": pageWith(`<script src="http://example.com/assets/app.js"></script>`)}, `browsers block`, "asset:GET /"},
@@ -241,6 +246,10 @@ func TestHealthyChanges(t *testing.T) {
 		"inlined":        {shop(nil), shop(site{"/": pageWith("<script>" + strings.Repeat("f();", 5000) + "</script>")}), "3 pages"},
 		"CDN":            {shop(nil), shop(site{"/": pageWith(`<script src="https://cdn.example.net/a.js"></script>`)}), "3 pages"},
 		"inert scripts":  {shop(nil), shop(site{"/": pageWith(`<!-- <script src=/a.js></script> --><template><script src=/a.js></script></template><script nomodule src=/a.js></script><link rel=stylesheet href=/style.css>`)}), "3 pages"},
+		"import map":     {shop(nil), shop(site{"/": pageWith(`<script type=importmap>{}</script><script type=module src=/b.js></script>`), "/b.js": moduleWith(`import "react"`)}), "3 pages"},
+		"imported CSS":   {shop(nil), shop(site{"/assets/app.js": moduleWith(`import s from "/style.css" with {type: "css"}`)}), "3 pages"},
+		"quoted import":  {shop(nil), shop(site{"/assets/app.js": moduleWith("/* a */ show(`\n/* b */ import 'react'`); import('./later.js')")}), "3 pages"},
+		"remote import":  {shop(nil), shop(site{"/assets/app.js": moduleWith(`import "https://cdn.example.net/a.js"; import "data:text/javascript,1"`)}), "3 pages"},
 		"front server":   {shop(viaFrontServer), shop(site{"/": pageWith(`<script src="/static/b.js"></script>`)}), "3 pages"},
 		"moved page":     {shop(nil), shop(site{"/about": redirect("http://example.com/company/about/")}), "3 pages"},
 		"cookie check":   {shop(nil), shop(site{"/about": cookieCheck}), "3 pages"},

@@ -111,7 +111,7 @@ func (r *run) attempt(ctx context.Context, p *page) {
 
 // round attempts pages in order until its time is up, and returns how many it left out.
 func (r *run) round(ctx context.Context, pages []*page, limit time.Duration) (untried int) {
-	r.stable.assets, r.canary.assets = map[string]string{}, map[string]string{}
+	r.stable.assets, r.canary.assets = map[string]assetResult{}, map[string]assetResult{}
 	began := time.Now()
 	for i, p := range pages {
 		if time.Since(began) > limit || ctx.Err() != nil {

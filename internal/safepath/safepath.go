@@ -31,9 +31,6 @@ var actionWords = []string{
 // actionParts are recognized anywhere in a segment, and across separators, as in log-out.
 var actionParts = []string{"callback", "logoff", "logout", "signoff", "signout", "unsubscribe", "webhook"}
 
-// secretKeys name a query parameter that may be valid only once.
-var secretKeys = []string{"action", "auth", "code", "key", "nonce", "otp", "secret", "sig", "signature", "state", "ticket"}
-
 // Safe reports whether a path has no sign of a side effect or a secret, and is not excluded.
 func Safe(urlPath string, exclude []string) bool {
 	if len(urlPath) > MaxLen || Excluded(urlPath, exclude) {
@@ -41,21 +38,6 @@ func Safe(urlPath string, exclude []string) bool {
 	}
 	for segment := range strings.SplitSeq(urlPath, "/") {
 		if segment == ".." || namesAction(segment) || hasToken(segment) {
-			return false
-		}
-	}
-	return true
-}
-
-// SafeQuery is Safe for a query string.
-func SafeQuery(rawQuery string) bool {
-	values, err := url.ParseQuery(rawQuery)
-	if err != nil {
-		return false
-	}
-	for key, list := range values {
-		secret := slices.ContainsFunc(words(key), func(word string) bool { return slices.Contains(secretKeys, word) })
-		if secret || unsafeText(key) || slices.ContainsFunc(list, unsafeText) {
 			return false
 		}
 	}

@@ -44,7 +44,8 @@ func TestRandomTokensAreNotSafe(t *testing.T) {
 
 func TestSafeQuery(t *testing.T) {
 	for query, want := range map[string]bool{
-		"": true, "page=2&q=red+shoes": true, "next=/admin/": true,
+		"": true, "page=2&q=red+shoes": true, "next=/admin/": true, "a=1&1767139200000": true, "_=1767139200000": true,
+		"t=1767139200000": false, "_=123456": false,
 		"token=a": false, "api_key=a": false, "code=7": false, "do=logout": false, "a=%zz": false, "action=pay": false,
 	} {
 		if SafeQuery(query) != want {

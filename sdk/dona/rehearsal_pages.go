@@ -94,9 +94,11 @@ func (h *hop) learn(req *http.Request, resp *http.Response) {
 	if page == nil {
 		return
 	}
-	state.pages.Add(page.Url, client, success, redirect)
+	// Two clients must have sent the same query, although only its hash is kept.
+	key := page.Url + "?" + safepath.WithoutCacheBuster(req.URL.RawQuery)
+	state.pages.Add(key, client, success, redirect)
 	if success {
-		h.reportPage(&state.pages, page)
+		h.reportPage(&state.pages, key, page)
 	}
 }
 
@@ -107,7 +109,7 @@ func (h *hop) learnSite(req *http.Request) {
 	page := &donav1.Page{Url: site.String()}
 	if len(page.Url) <= safepath.MaxURLLen {
 		state.sites.AddPublic(page.Url)
-		h.reportPage(&state.sites, page)
+		h.reportPage(&state.sites, page.Url, page)
 	}
 }
 
@@ -120,9 +122,9 @@ func siteOf(req *http.Request) url.URL {
 	return site
 }
 
-// reportPage does nothing unless the page is due in the table.
-func (h *hop) reportPage(table *visits.Table, page *donav1.Page) {
-	table.Report(page.Url, time.Now(), func(successes uint32) bool {
+// reportPage does nothing unless the page's key is due in the table.
+func (h *hop) reportPage(table *visits.Table, key string, page *donav1.Page) {
+	table.Report(key, time.Now(), func(successes uint32) bool {
 		page.Visits = uint64(successes)
 		return h.service.rehearsal.pageLimit.Allow() && h.service.client.reporter.Page(h.service.name, page)
 	})
@@ -142,11 +144,17 @@ func endsSession(resp *http.Response) bool {
 // pageOf returns nil unless a rehearsal could repeat the request without a query, and without
 // downloading a file.
 func pageOf(req *http.Request, resp *http.Response) *donav1.Page {
-	if req.Method != http.MethodGet || req.URL.RawQuery != "" || resp.StatusCode == http.StatusNotModified {
+	if req.Method != http.MethodGet || resp.StatusCode == http.StatusNotModified {
 		return nil
 	}
 	mediaType, _, _ := mime.ParseMediaType(contentType(resp.Header))
 	if succeeded(resp) && !isDocument(mediaType) {
+		return nil
+	}
+	// A script often loads its page's content from an API, whose parameters are optional.
+	query := safepath.WithoutCacheBuster(req.URL.RawQuery)
+	isOptional := strings.HasSuffix(mediaType, "json") && safepath.MayOmitQuery(query)
+	if query != "" && !isOptional {
 		return nil
 	}
 	public := siteOf(req)
@@ -162,7 +170,12 @@ func pageOf(req *http.Request, resp *http.Response) *donav1.Page {
 	return page
 }
 
+// isDocument accepts a missing type, which is how some servers return Markdown and YAML.
 func isDocument(mediaType string) bool {
-	isData := strings.HasSuffix(mediaType, "json") || strings.HasSuffix(mediaType, "xml")
-	return isData || mediaType == "text/html" || mediaType == "text/plain"
+	for _, format := range []string{"json", "xml", "yaml", "markdown"} {
+		if strings.HasSuffix(mediaType, format) {
+			return true
+		}
+	}
+	return mediaType == "text/html" || mediaType == "text/plain" || mediaType == ""
 }

@@ -39,11 +39,8 @@ type mistake struct {
 	excuse string
 }
 
-// The reasons why a rehearsal cannot find a mistake.
-const (
-	notPublic   = "not public"
-	scriptFails = "known miss: scripts are not run"
-)
+// notPublic is the reason why a rehearsal cannot find a mistake.
+const notPublic = "not public"
 
 const hexoPlugins = "hexo-generator-index@3.0.0 hexo-renderer-ejs@2.0.0 hexo-renderer-stylus@3.0.1 hexo-theme-landscape@1.0.0"
 
@@ -172,7 +169,7 @@ var applications = []application{
 		mistakes: []mistake{
 			{name: "no-assets", after: `rm -r dist/assets`},
 			{name: "wrong-base", env: "BASE=/shop/"},
-			{name: "source-directory", env: "ROOT=.", excuse: scriptFails},
+			{name: "source-directory", env: "ROOT=."},
 		},
 	},
 	{

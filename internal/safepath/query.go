@@ -1,0 +1,57 @@
+package safepath
+
+import (
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// secretKeys name a query parameter that may be valid only once.
+var secretKeys = []string{"action", "auth", "code", "key", "nonce", "otp", "secret", "sig", "signature", "state", "ticket"}
+
+// restraintKeys name a query parameter without which a request may do more, or take longer.
+var restraintKeys = []string{
+	"check", "count", "dry", "dryrun", "first", "limit", "max", "noop", "peek", "per", "preview", "readonly", "simulate",
+	"size", "take", "test", "timeout", "top", "validate", "wait",
+}
+
+// cacheBuster matches the time in milliseconds that a script adds to a URL to bypass caches.
+var cacheBuster = regexp.MustCompile(`^(_=)?\d{13}$`)
+
+// WithoutCacheBuster returns the parameters of a query that mean something to the application.
+func WithoutCacheBuster(rawQuery string) string {
+	if rawQuery == "" {
+		return ""
+	}
+	return strings.Join(slices.DeleteFunc(strings.Split(rawQuery, "&"), cacheBuster.MatchString), "&")
+}
+
+// SafeQuery is Safe for a query string.
+func SafeQuery(rawQuery string) bool {
+	values, err := url.ParseQuery(WithoutCacheBuster(rawQuery))
+	if err != nil {
+		return false
+	}
+	for key, list := range values {
+		if hasWord(key, secretKeys) || unsafeText(key) || slices.ContainsFunc(list, unsafeText) {
+			return false
+		}
+	}
+	return true
+}
+
+// MayOmitQuery reports whether a request with a safe query is also safe without it.
+func MayOmitQuery(rawQuery string) bool {
+	values, err := url.ParseQuery(rawQuery)
+	for key := range values {
+		if hasWord(key, restraintKeys) {
+			return false
+		}
+	}
+	return err == nil
+}
+
+func hasWord(text string, list []string) bool {
+	return slices.ContainsFunc(words(text), func(word string) bool { return slices.Contains(list, word) })
+}
