@@ -34,7 +34,7 @@ func TestLeaveDuringOutage(t *testing.T) {
 	}{
 		{"one host down", func(d *deployment) { d.down(hostA) }, "", 3 * time.Second},
 		{"all hosts down", func(d *deployment) { d.down(hostA); d.down(hostB) }, "no host is available", 3 * time.Second},
-		{"short store outage", failFor(6 * time.Second), "", 10 * time.Second},
+		{"short store outage", failFor(6 * time.Second), "", 7500 * time.Millisecond},
 		{"long store outage", failFor(time.Hour), "no host accepted a report", 16 * time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -20,6 +20,9 @@ import (
 // farewell bounds the last report.
 const farewell = time.Second
 
+// drainingRetry limits the backoff of a worker that cannot exit until a report is accepted.
+const drainingRetry = time.Second
+
 // maxConflicts is how many reports in a row may be refused for their number before the
 // worker registers again.
 const maxConflicts = 3
@@ -57,7 +60,11 @@ func (s *session) report(ctx context.Context) error {
 			return fmt.Errorf("report: %w", err)
 		default:
 			s.w.config.Log.Info("report not delivered", "session", s.id, "error", err)
-			timer.Reset(min(r.retry.Next(true)+leastInterval, s.interval))
+			wait := min(r.retry.Next(true)+leastInterval, s.interval)
+			if s.w.draining.Load() {
+				wait = min(wait, drainingRetry)
+			}
+			timer.Reset(wait)
 		}
 	}
 }
