@@ -26,11 +26,12 @@ func TestAnalysisCommands(t *testing.T) {
 	h := startHostWith(t, plugins.Options{Catalog: dir})
 	await(t, h, plugins.KindAnalysis, "exec")
 	var compared *donav1.Comparison
+	var rehearsed *pluginv1.Rehearsal
 	evaluate := func(ctx context.Context, bounded bool) string {
 		m, err := analysis.New(h).Evaluate(ctx, "exec", &pluginv1.EvaluateRequest{
 			Query:           &donav1.AnalysisQuery{Name: "c", MaxValue: 1, NoMaxValue: !bounded, TimeoutMs: 1_800_000},
 			CanaryAddresses: []string{"127.0.0.1:1", "[::1]:2"}, StableAddresses: []string{"127.0.0.1:3"},
-			StepStartedAt: timestamppb.New(time.Unix(1000, 0)), StepDuration: durationpb.New(time.Minute), Comparison: compared,
+			StepStartedAt: timestamppb.New(time.Unix(1000, 0)), StepDuration: durationpb.New(time.Minute), Comparison: compared, Rehearsal: rehearsed,
 		})
 		return fmt.Sprintln(m.Verdict, m.Detail, err)
 	}
@@ -86,6 +87,14 @@ func TestAnalysisCommands(t *testing.T) {
 		compared = c
 		if got := evaluate(t.Context(), false); !strings.Contains(got, "PASS exit code 0: "+want) {
 			t.Errorf("a script that reads the comparison gives %s, want %s", got, want)
+		}
+	}
+
+	installScript(t, dir, `[ "${DONA_CHECK_REHEARSAL_FILE+set}" ] && grep -o '"url":"[^"]*"' "$DONA_CHECK_REHEARSAL_FILE" || echo absent`, external.Command{Name: "c"})
+	for want, r := range map[string]*pluginv1.Rehearsal{"absent": nil, `"url":"https://example.com/$(id)"`: {Pages: []*donav1.Page{{Url: "https://example.com/$(id)"}}}} {
+		rehearsed = r
+		if got := evaluate(t.Context(), false); !strings.Contains(got, "PASS exit code 0: "+want) {
+			t.Errorf("a script that reads the pages gives %s, want %s", got, want)
 		}
 	}
 

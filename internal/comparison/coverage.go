@@ -23,7 +23,11 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 	}
 	var visitors string
 	if a.Sticky {
-		text += fmt.Sprintf(" from %d visitors", a.ComparedClients)
+		unit := visitorsUnit
+		if a.ComparedClients == 1 {
+			unit = "visitor"
+		}
+		text += fmt.Sprintf(" from %d %s", a.ComparedClients, unit)
 		visitors = fmt.Sprintf(", or for up to %.0f%% of visitors,", detectable(a.ComparedClients, background))
 	}
 	text += fmt.Sprintf("; failures in up to %.0f%% of requests%s could have been missed", missed, visitors)

@@ -224,8 +224,12 @@ func TestRequestWithAComparison(t *testing.T) {
 	defer s.Close()
 	req := request()
 	req.Comparison = &donav1.Comparison{Routes: []*donav1.ComparedTraffic{{Route: `GET /"cart"`, Canary: &donav1.Cohort{Requests: 15}}}}
+	req.Rehearsal = &pluginv1.Rehearsal{Pages: []*donav1.Page{{Url: "https://example.com/cart"}}, Exclude: []string{"/jobs"}}
 	evaluate(t, webhook.Config{URL: s.URL}, req)
 	got := <-bodies
+	if !strings.Contains(got, `"exclude":["/jobs"]`) || !strings.Contains(got, `"url":"https://example.com/cart"`) {
+		t.Errorf("the pages of the rehearsal are missing from %s", got)
+	}
 	for _, want := range []string{`"comparison":{"accepted":[],`, `"route":"GET /\"cart\""`, `"requests":15,"sticky_clients":0,"symptoms":[]`} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%s is missing from %s", want, got)

@@ -287,6 +287,31 @@ step("marks the cause of a rollback wherever the canary is worse", async () => {
   await page.unroute("**/GetRollout");
 });
 
+step("shows a failed rehearsal and second opinions as text", async () => {
+  const json = JSON.parse(await dona("rollout report web --json"));
+  const route = `GET /${markup}`;
+  json.comparison = {
+    second_opinions: [
+      { route, differed: "5", agreed: "1" },
+      { route: "GET /working", normal: "9" },
+    ],
+  };
+  const finding = `${route} on v2 returns 404; it works on v1`;
+  const command = "dona rollout accept web --variant v2";
+  const detail = `${finding}; if that is intended, run: ${command}`;
+  Object.assign(json.status, {
+    difference: `not-found:${route}`,
+    reason: `built-in rehearsal: ${detail}`,
+    analysis: [{ name: "built-in rehearsal", verdict: "VERDICT_BREACH", detail }],
+  });
+  await page.route("**/GetRollout", (request) => request.fulfill({ json }));
+  await sees(finding, cause());
+  assert.equal(await cause().locator("code").textContent(), command);
+  assert.deepEqual(await card("Second opinions").locator("tbody td").allTextContents(), [route, "0", "5", "1"]);
+  await inspect("rehearsal");
+  await page.unroute("**/GetRollout");
+});
+
 step("flips a flag without losing its rules or a concurrent edit", async () => {
   await dona(
     `flag set web banner --type string --define 'html=${markup}' --default plain --match 'country in CH and plan = pro -> html'`,

@@ -47,6 +47,27 @@ function lostSessions({ after_stable, after_canary }: Comparison): Row[] {
   ];
 }
 
+/** The routes on which a proxy repeated a request on stable, after the canary's response had a symptom. */
+export function SecondOpinions({ comparison }: { comparison: Comparison }) {
+  const rows = comparison.second_opinions?.filter((row) => num(row.differed) + num(row.agreed) > 0) ?? [];
+  if (rows.length === 0) return null;
+  return (
+    <Card title="Second opinions" note="Requests that a proxy repeated on stable after they failed on the canary.">
+      <Table
+        rows={rows}
+        id={(row) => row.route ?? ""}
+        empty={null}
+        columns={[
+          ["Route", (row) => (row.route ? <code>{row.route}</code> : <strong>All routes</strong>)],
+          ["Canary worked", (row) => count(row.normal)],
+          ["Only stable worked", (row) => count(row.differed)],
+          ["Neither worked", (row) => count(row.agreed)],
+        ]}
+      />
+    </Card>
+  );
+}
+
 /** What callers saw of stable and of the canary, in all and on the busiest routes. */
 export function RolloutComparison({ comparison, status }: { comparison: Comparison; status: RolloutStatus }) {
   const { all, unidentified, routes = [], rejected_routes: rejected = [], accepted } = comparison;

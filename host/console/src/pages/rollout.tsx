@@ -20,7 +20,7 @@ import { usePermissions } from "../session";
 import { RolloutActions } from "./rollout-actions";
 import { RolloutCause } from "./rollout-cause";
 import { RolloutCharts } from "./rollout-charts";
-import { RolloutComparison } from "./rollout-comparison";
+import { RolloutComparison, SecondOpinions } from "./rollout-comparison";
 
 function stepProgress(
   status: RolloutStatus,
@@ -163,6 +163,7 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
       <Explanation status={status} latest={events.paging.index === 0 ? events.data?.entries?.[0] : undefined} />
       <Progress detail={detail} />
       {detail.comparison && <RolloutComparison comparison={detail.comparison} status={status} />}
+      {detail.comparison && <SecondOpinions comparison={detail.comparison} />}
       <RolloutCharts detail={detail} />
       <Checks checks={status.analysis} />
       <Card title="Events">
