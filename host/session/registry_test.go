@@ -438,6 +438,27 @@ func TestHeartbeatFlood(t *testing.T) {
 	})
 }
 
+// While the store is slow, heartbeats wait in the stream. They all arrive when it recovers.
+func TestBacklogIsNotAFlood(t *testing.T) {
+	bubble(t, func(r *rig) {
+		s := r.register("a")
+		const backlog, burst = 100, 40
+		for range backlog { // the host reads one heartbeat in the time in which the client sends two
+			time.Sleep(2 * beat)
+			if err := s.Beat(r.Context(), session.Report{}, &donav1.EndpointHeartbeat{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		accepted := 0
+		for accepted < 2*backlog && s.Beat(r.Context(), session.Report{}, &donav1.EndpointHeartbeat{}) == nil {
+			accepted++
+		}
+		if accepted < backlog || accepted > backlog+burst {
+			t.Errorf("%d heartbeats were accepted at once, want the backlog of %d and at most one burst", accepted, backlog)
+		}
+	})
+}
+
 func TestUtilizationIsSmoothed(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.register("a")

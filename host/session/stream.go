@@ -25,6 +25,7 @@ type Stream struct {
 	mu       sync.Mutex    // orders heartbeats and End
 	limiter  *rate.Limiter // of heartbeats
 	lastBeat time.Time     // includes rejected heartbeats
+	overdue  time.Duration // how far the heartbeats that were read lag behind their schedule
 	queued   *renewals     // the batch with the last heartbeat, if any
 
 	beats    atomic.Uint64
@@ -107,8 +108,11 @@ func (s *Stream) submit(ctx context.Context, one *renewal) (*renewals, error) {
 	r := s.registry
 	// An early heartbeat usually announces a drain or a failure.
 	routine := now.Sub(s.lastBeat) >= r.rules.Heartbeat/2
-	s.lastBeat = now
-	if !s.limiter.AllowN(now, 1) {
+	// Heartbeats that waited for a slow host or network arrive together, and are not a flood.
+	s.overdue += now.Sub(s.lastBeat) - r.rules.Heartbeat
+	wasDue := s.overdue >= 0
+	s.overdue, s.lastBeat = max(s.overdue, 0), now
+	if !wasDue && !s.limiter.AllowN(now, 1) {
 		r.metrics.beats.WithLabelValues("flood").Inc()
 		return nil, refusal.New(refusal.Exhausted, "heartbeats are too frequent: one every %s is expected, and the limit is %d per second", r.rules.Heartbeat, int(s.limiter.Limit()))
 	}
