@@ -105,7 +105,7 @@ func (s *ControlPlane) alarmsFor(service string) (lines []string) {
 		return nil
 	}
 	active := s.Alarms()
-	for _, text := range slices.Concat(active["rollout"], active["controller"]) {
+	for _, text := range slices.Concat(active["rollout"], active["controller"], active["certificate"]) {
 		if text, ok := strings.CutPrefix(text, "service "+service+": "); ok {
 			lines = append(lines, text)
 		}

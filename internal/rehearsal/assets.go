@@ -38,6 +38,9 @@ type asset struct {
 	kind assetKind
 }
 
+// key includes the kind, because a browser requires another media type for each.
+func (a asset) key() string { return fmt.Sprint(a.kind, " ", a.url) }
+
 // A brokenAsset is one that a browser could not use.
 type brokenAsset struct{ path, problem string }
 
@@ -124,10 +127,10 @@ func (v *variant) loadAssets(ctx context.Context, page *url.URL, assets []asset)
 			break
 		}
 		a := queue[0]
-		if seen[a.url.String()] {
+		if seen[a.key()] {
 			continue
 		}
-		seen[a.url.String()] = true
+		seen[a.key()] = true
 		result, tested := v.testAsset(ctx, page, a)
 		queue = append(queue, result.imports...)
 		switch problem := result.problem; {
@@ -155,7 +158,7 @@ func (v *variant) testAsset(ctx context.Context, page *url.URL, a asset) (result
 	case a.url.Scheme != page.Scheme:
 		return assetResult{problem: "browsers block on an HTTPS page, because its URL has http://"}, true
 	}
-	key := a.url.String()
+	key := a.key()
 	if earlier, known := v.assets[key]; known {
 		return earlier, true
 	}

@@ -66,7 +66,7 @@ type variant struct {
 	endpoint string // of the current page and its assets
 	visits   int
 	requests int
-	assets   map[string]assetResult // of this round, by URL
+	assets   map[string]assetResult // of this round, by asset.key
 }
 
 // A response is the result of a request and its redirects.

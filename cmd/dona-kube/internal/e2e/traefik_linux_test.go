@@ -172,6 +172,14 @@ var joinedRows = map[string]func(app){
 		a.expectResponses(requests, "200:v1 200:v2")
 		a.run(a.kubectl("diff --server-side -f good.yaml"))
 	},
+	"rehearsed": func(a app) {
+		requests := a.serve(5, viaIngress)
+		a.annotate("dodona/rollout=rehearse: true")
+		a.applyVersion("404")
+		a.awaitFailure("built-in rehearsal: GET / on")
+		a.awaitPods("v1 4/4")
+		a.expectResponses(requests, "200:v1")
+	},
 	"errors": expectRollback("500", "failed (500)", "200:v1 500:500", viaIngress),
 	"hangs":  expectRollback("hang", "Dodona rolled back", "200:v1 timeout", viaIngress, viaRoute),
 	"missing": func(a app) {
