@@ -40,8 +40,8 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 			after, event, err = c.rollBackTo(tx, actor, req)
 		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE {
 			err = c.accept(tx, actor, req)
-		} else if err = c.lift(tx, actor, service, req.GetVariant(), liftReason(req.GetReason())); err == nil {
-			err = c.variants.RetryAfterLift(tx, service, req.GetVariant())
+		} else {
+			err = c.allowAgain(tx, actor, service, req.GetVariant(), liftReason(req.GetReason()))
 		}
 		if err != nil {
 			return err
@@ -58,6 +58,22 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		status = &donav1.RolloutStatus{Service: service}
 	}
 	return status, nil
+}
+
+// allowAgain lets a variant that was rolled back or aborted be released again.
+func (c *Controller) allowAgain(tx store.Tx, actor, service, variant, reason string) error {
+	aborted, err := c.variants.Aborted(tx, service, variant)
+	switch {
+	case err != nil:
+	case aborted:
+		err = c.auditLift(tx, actor, service, variant, reason)
+	default:
+		err = c.lift(tx, actor, service, variant, reason)
+	}
+	if err != nil {
+		return err
+	}
+	return c.variants.RetryAfterLift(tx, service, variant)
 }
 
 // AbortIn aborts a service's rollout inside tx, which must be durable. Call committed

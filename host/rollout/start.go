@@ -410,6 +410,10 @@ func (c *Controller) lift(tx store.Tx, actor, service, variant, reason string) e
 		return &refusal.Error{Kind: refusal.Precondition, Field: "variant",
 			Text: fmt.Sprintf("is %s, which is not quarantined in service %s", limits.Quote(variant), service)}
 	}
+	return c.auditLift(tx, actor, service, variant, reason)
+}
+
+func (c *Controller) auditLift(tx store.Tx, actor, service, variant, reason string) error {
 	return c.o.Audit.Append(tx, service, audit.Entry{Kind: "quarantine.lift", Actor: actor,
 		Detail: map[string]string{"variant": variant, "reason": reason}})
 }

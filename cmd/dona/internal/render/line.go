@@ -160,11 +160,14 @@ func Rejected(v *donav1.VariantStatus) bool {
 		v.GetOutcome() == donav1.VariantStatus_OUTCOME_ROLLED_BACK || v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED
 }
 
-// GoBack explains how to release a retired or quarantined variant again.
+// GoBack explains how to release a variant again that has stopped or was replaced.
 func GoBack(v *donav1.VariantStatus) string {
-	command := fmt.Sprintf("echo '{service: %s, variant: %s}' | dona apply --retry -f -", v.GetService(), v.GetVariant())
-	if v.GetState() == donav1.VariantStatus_STATE_QUARANTINED {
+	command := fmt.Sprintf("dona rollout rollback %s --to %s", v.GetService(), v.GetVariant())
+	switch {
+	case Rejected(v):
 		command = fmt.Sprintf("dona rollout lift %s %s", v.GetService(), v.GetVariant())
+	case v.GetOutcome() == donav1.VariantStatus_OUTCOME_SUPERSEDED:
+		return "to release it again, start it under a new variant name"
 	}
 	return "to release it again, first run: " + Clean(command)
 }

@@ -103,6 +103,25 @@ func TestGuidesAddACheckAndRestartTheOldVersion(t *testing.T) {
 	g.awaitOutput("dona rollout status web", "ROLLED_BACK")
 }
 
+func TestGuidesTryAnAbortedVersionAgain(t *testing.T) {
+	g := newGuideSite(t)
+	g.sh("cp v1/cart v2; dona export web >quick.yaml")
+	g.sh("echo '{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 1h}}' | dona apply -f -")
+	g.run("v2")
+	g.awaitOutput("dona rollout status web", "v1 -> v2")
+	g.mustPrint(1, "not quarantined", "dona rollout lift web v2")
+	g.sh("dona rollout abort web")
+	g.instances["v2"].WaitForOutput("was aborted; to release it again, first run: dona rollout lift web v2")
+	g.instances["v2"].expectExit(6)
+
+	g.sh("dona apply -f quick.yaml")
+	g.mustPrint(0, "v2 can be released again", "dona rollout lift web v2")
+	g.run("v2")
+	g.mustPrint(0, "PROMOTED", "dona rollout watch web --variant v2")
+	g.mustPrint(0, "first run: dona rollout rollback web --to v1", "dona rollout watch web --variant v1")
+	g.sh("dona store check")
+}
+
 func TestWatchReportsAServingVariantWithoutEndpoints(t *testing.T) {
 	g := newGuideSite(t)
 	g.mustPrint(0, "it has traffic", "dona rollout watch web --variant v1")

@@ -207,6 +207,25 @@ func (m *Manager) Expect(tx store.Tx, service, variant string) error {
 	return m.editVariants(tx, service, func(h history) { h.reset(variant) })
 }
 
+// Aborted reports whether an abort, and no quarantine, keeps a variant from being released.
+func (m *Manager) Aborted(tx store.ReadTx, service, variant string) (bool, error) {
+	if m.Records == nil {
+		return false, nil
+	}
+	quarantine, err := m.Service.Quarantined(tx, service)
+	if err != nil {
+		return false, err
+	}
+	for _, q := range quarantine.GetVariants() {
+		if q.GetVariant() == variant {
+			return false, nil
+		}
+	}
+	status, err := m.Status(tx, service, variant)
+	hasTraffic := status.GetState() == donav1.VariantStatus_STATE_SERVING
+	return status.GetOutcome() == aborted && !hasTraffic, err
+}
+
 // RetryAfterLift queues a variant for another automatic rollout, unless a newer one has been
 // promoted or still may be.
 func (m *Manager) RetryAfterLift(tx store.Tx, service, variant string) error {

@@ -134,8 +134,11 @@ func promoteCommand(a *cliapp.App) *cobra.Command {
 func liftCommand(a *cliapp.App) *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
-		Use:     "lift SERVICE VARIANT...",
-		Short:   "Lift the quarantine of variants that were rolled back",
+		Use:   "lift SERVICE VARIANT...",
+		Short: "Allow variants that were rolled back or aborted to be released again",
+		Long: `Lift the quarantine of a variant that was rolled back, or cancel the retirement of
+one that was aborted. With automatic rollouts, it gets a new rollout when it runs,
+unless a newer variant has been promoted or is waiting.`,
 		Example: "  dona rollout lift web v2",
 		Args: func(cmd *cobra.Command, args []string) error {
 			variants := slices.Repeat([]string{"VARIANT"}, max(1, len(args)-1))
@@ -162,7 +165,7 @@ func sendControl(a *cliapp.App, cmd *cobra.Command, verb string, request *donav1
 	return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 		return cliapp.CallAndPrint(c, fmt.Sprintf("%s %s", verb, request.GetService()), c.Control.ControlRollout, request, func(st *donav1.RolloutStatus) []string {
 			if request.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE {
-				return []string{fmt.Sprintf("%s: the quarantine of %s is lifted", request.GetService(), request.GetVariant())}
+				return []string{describeLift(st, request)}
 			}
 			if to := request.GetVariant(); to != "" && to != st.GetStableVariant() {
 				return []string{fmt.Sprintf("%s: %s already has all traffic", request.GetService(), to)}
@@ -170,4 +173,11 @@ func sendControl(a *cliapp.App, cmd *cobra.Command, verb string, request *donav1
 			return []string{render.Line(render.Rollout{Status: st})}
 		})
 	})
+}
+
+func describeLift(latest *donav1.RolloutStatus, request *donav1.ControlRolloutRequest) string {
+	if latest.GetState() == donav1.RolloutStatus_STATE_ABORTED && latest.GetCanaryVariant() == request.GetVariant() {
+		return fmt.Sprintf("%s: %s can be released again", request.GetService(), request.GetVariant())
+	}
+	return fmt.Sprintf("%s: the quarantine of %s is lifted", request.GetService(), request.GetVariant())
 }
