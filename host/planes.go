@@ -141,6 +141,7 @@ func (h *Host) wire() error {
 	h.metrics.MustRegister(tracker)
 
 	h.alarms.Poll("outage", tracker.Alarms)
+	h.alarms.Poll("certificate", tracker.CertificateAlarms)
 	h.alarms.Poll("plugins", h.plugins.Alarms)
 	h.alarms.Poll("audit", st.Audit.Damaged)
 	h.alarms.Poll("rollout", rollouts.Alarms)

@@ -588,7 +588,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
 }
 
 type AnalysisQuery_When int32
@@ -637,7 +637,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -714,7 +714,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type RolloutStatus_State int32
@@ -781,7 +781,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -833,7 +833,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type Deployment_State int32
@@ -891,7 +891,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type EndpointHealth_State int32
@@ -943,7 +943,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
 }
 
 type Empty struct {
@@ -3422,6 +3422,7 @@ type RoutingProblems struct {
 	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Unroutable      uint32                 `protobuf:"varint,2,opt,name=unroutable,proto3" json:"unroutable,omitempty"`                                 // requests for which it had no endpoint, no snapshot or no resources to connect
 	ClosedEndpoints []string               `protobuf:"bytes,3,rep,name=closed_endpoints,json=closedEndpoints,proto3" json:"closed_endpoints,omitempty"` // IDs of silent endpoints that refused a connection; at most 256
+	Certificates    []*CertificateProblem  `protobuf:"bytes,4,rep,name=certificates,proto3" json:"certificates,omitempty"`                              // at most 20 raise an alarm, for a minute after the last report
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3477,6 +3478,74 @@ func (x *RoutingProblems) GetClosedEndpoints() []string {
 	return nil
 }
 
+func (x *RoutingProblems) GetCertificates() []*CertificateProblem {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
+// A problem with the TLS certificate that a proxy presents to visitors.
+type CertificateProblem struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Domain        string                 `protobuf:"bytes,1,opt,name=domain,proto3" json:"domain,omitempty"`
+	ExpiresUnix   int64                  `protobuf:"varint,2,opt,name=expires_unix,json=expiresUnix,proto3" json:"expires_unix,omitempty"` // 0 = there is no certificate
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`                                 // human-readable
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CertificateProblem) Reset() {
+	*x = CertificateProblem{}
+	mi := &file_dona_v1_control_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CertificateProblem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CertificateProblem) ProtoMessage() {}
+
+func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
+func (*CertificateProblem) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *CertificateProblem) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+func (x *CertificateProblem) GetExpiresUnix() int64 {
+	if x != nil {
+		return x.ExpiresUnix
+	}
+	return 0
+}
+
+func (x *CertificateProblem) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // Records that a flag was evaluated since the previous batch, with or without a unit.
 type FlagUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3489,7 +3558,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3501,7 +3570,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3514,7 +3583,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FlagUse) GetService() string {
@@ -3551,7 +3620,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3563,7 +3632,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3576,7 +3645,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -3641,7 +3710,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3722,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3735,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -3805,7 +3874,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3817,7 +3886,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3830,7 +3899,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -3908,7 +3977,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3920,7 +3989,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3933,7 +4002,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -4018,7 +4087,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4030,7 +4099,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4043,7 +4112,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -4092,7 +4161,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4104,7 +4173,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4117,7 +4186,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -4208,7 +4277,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4220,7 +4289,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4233,7 +4302,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -4485,7 +4554,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +4566,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +4579,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -4561,7 +4630,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4642,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4655,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -4721,7 +4790,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4733,7 +4802,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4746,7 +4815,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -4820,7 +4889,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +4901,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +4914,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -5064,7 +5133,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5076,7 +5145,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5089,7 +5158,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -5193,7 +5262,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5205,7 +5274,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5218,7 +5287,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -5297,7 +5366,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5309,7 +5378,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5322,7 +5391,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -5375,7 +5444,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5456,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5469,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Artifact) GetService() string {
@@ -5464,7 +5533,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5476,7 +5545,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5489,7 +5558,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -5535,7 +5604,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +5616,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +5629,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Release) GetService() string {
@@ -5632,7 +5701,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5644,7 +5713,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5657,7 +5726,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -5733,7 +5802,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5745,7 +5814,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5758,7 +5827,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Deployment) GetId() string {
@@ -5837,7 +5906,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +5918,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5862,7 +5931,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -5912,7 +5981,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5924,7 +5993,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5937,7 +6006,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -5990,7 +6059,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6002,7 +6071,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6015,7 +6084,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -6118,7 +6187,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6199,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6212,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -6180,7 +6249,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6192,7 +6261,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6205,7 +6274,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -6350,7 +6419,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6431,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6375,7 +6444,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -6442,7 +6511,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6454,7 +6523,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6467,7 +6536,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -6527,7 +6596,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6539,7 +6608,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6552,7 +6621,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -6616,7 +6685,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6628,7 +6697,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6641,7 +6710,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -6684,7 +6753,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6696,7 +6765,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6709,7 +6778,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -6751,7 +6820,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6763,7 +6832,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6776,7 +6845,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -6867,7 +6936,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6879,7 +6948,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6892,7 +6961,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -6978,7 +7047,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6990,7 +7059,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7003,7 +7072,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -7054,7 +7123,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7066,7 +7135,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7079,7 +7148,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -7129,7 +7198,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7141,7 +7210,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7154,7 +7223,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Ingress) GetService() string {
@@ -7195,7 +7264,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7207,7 +7276,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7220,7 +7289,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -7246,7 +7315,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7258,7 +7327,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7271,7 +7340,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -7292,7 +7361,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7304,7 +7373,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7317,7 +7386,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SharedService) GetService() string {
@@ -7350,7 +7419,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7362,7 +7431,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7375,7 +7444,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -7394,7 +7463,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7406,7 +7475,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7419,7 +7488,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -7438,7 +7507,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7450,7 +7519,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7463,7 +7532,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -7482,7 +7551,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7494,7 +7563,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7507,7 +7576,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -7527,7 +7596,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7539,7 +7608,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7552,7 +7621,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -7579,7 +7648,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7591,7 +7660,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7604,7 +7673,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -7631,7 +7700,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7643,7 +7712,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7656,7 +7725,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -7681,7 +7750,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7693,7 +7762,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7706,7 +7775,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 type ListServicesReply struct {
@@ -7718,7 +7787,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7730,7 +7799,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7743,7 +7812,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -7768,7 +7837,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7780,7 +7849,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7793,7 +7862,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -7858,7 +7927,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7870,7 +7939,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7883,7 +7952,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -7950,7 +8019,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7962,7 +8031,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7975,7 +8044,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -8063,7 +8132,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8075,7 +8144,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8088,7 +8157,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -8132,7 +8201,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8144,7 +8213,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8157,7 +8226,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -8208,7 +8277,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8220,7 +8289,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8233,7 +8302,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -8305,7 +8374,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8317,7 +8386,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8330,7 +8399,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -8404,7 +8473,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8416,7 +8485,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8429,7 +8498,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -8815,13 +8884,18 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bdiffered\x18\x03 \x01(\x04R\bdiffered\x12\x16\n" +
 	"\x06agreed\x18\x04 \x01(\x04R\x06agreed\x12#\n" +
 	"\rstable_failed\x18\x05 \x01(\x04R\fstableFailed\x12\x12\n" +
-	"\x04code\x18\x06 \x01(\tR\x04code\"v\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\"\xb7\x01\n" +
 	"\x0fRoutingProblems\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
 	"\n" +
 	"unroutable\x18\x02 \x01(\rR\n" +
 	"unroutable\x12)\n" +
-	"\x10closed_endpoints\x18\x03 \x03(\tR\x0fclosedEndpoints\"X\n" +
+	"\x10closed_endpoints\x18\x03 \x03(\tR\x0fclosedEndpoints\x12?\n" +
+	"\fcertificates\x18\x04 \x03(\v2\x1b.dona.v1.CertificateProblemR\fcertificates\"e\n" +
+	"\x12CertificateProblem\x12\x16\n" +
+	"\x06domain\x18\x01 \x01(\tR\x06domain\x12!\n" +
+	"\fexpires_unix\x18\x02 \x01(\x03R\vexpiresUnix\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"X\n" +
 	"\aFlagUse\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
@@ -9440,7 +9514,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -9486,77 +9560,78 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*Page)(nil),                         // 41: dona.v1.Page
 	(*RouteOpinions)(nil),                // 42: dona.v1.RouteOpinions
 	(*RoutingProblems)(nil),              // 43: dona.v1.RoutingProblems
-	(*FlagUse)(nil),                      // 44: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 45: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 46: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 47: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 48: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 49: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 50: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 51: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 52: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 53: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 54: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 55: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 56: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 57: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 58: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 59: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 60: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 61: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 62: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 63: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 64: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 65: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 66: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 67: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 68: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 69: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 70: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 71: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 72: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 73: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 74: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 75: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 76: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 77: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 78: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 79: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 80: dona.v1.IngressRules
-	(*SharedService)(nil),                // 81: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 82: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 83: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 84: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 85: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 86: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 87: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 88: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 89: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 90: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 91: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 92: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 93: dona.v1.Comparison
-	(*ComparedTraffic)(nil),              // 94: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 95: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 96: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 97: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 98: dona.v1.CallSample
-	nil,                                  // 99: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 100: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 101: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 102: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 103: dona.v1.Release.ConfigEntry
-	nil,                                  // 104: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 105: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 106: google.protobuf.Struct
+	(*CertificateProblem)(nil),           // 44: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 45: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 46: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 47: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 48: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 49: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 50: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 51: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 52: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 53: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 54: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 55: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 56: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 57: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 58: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 59: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 60: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 61: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 62: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 63: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 64: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 65: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 66: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 67: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 68: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 69: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 70: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 71: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 72: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 73: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 74: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 75: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 76: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 77: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 78: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 79: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 80: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 81: dona.v1.IngressRules
+	(*SharedService)(nil),                // 82: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 83: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 84: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 85: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 86: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 87: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 88: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 89: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 90: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 91: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 92: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 93: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 94: dona.v1.Comparison
+	(*ComparedTraffic)(nil),              // 95: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 96: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 97: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 98: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 99: dona.v1.CallSample
+	nil,                                  // 100: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 101: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 102: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 103: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 104: dona.v1.Release.ConfigEntry
+	nil,                                  // 105: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 106: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 107: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	99,  // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	100, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	105, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	106, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -9579,134 +9654,135 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	33,  // 25: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
 	30,  // 26: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
 	37,  // 27: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	46,  // 28: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	47,  // 29: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	48,  // 30: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	49,  // 31: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	46,  // 32: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	45,  // 33: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	44,  // 34: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	47,  // 28: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	48,  // 29: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	49,  // 30: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	50,  // 31: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	47,  // 32: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	46,  // 33: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	45,  // 34: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
 	43,  // 35: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
 	40,  // 36: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
 	41,  // 37: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
 	42,  // 38: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	98,  // 39: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 40: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,   // 41: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	53,  // 42: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	52,  // 43: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26,  // 44: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	106, // 45: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,   // 46: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10,  // 47: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11,  // 48: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	56,  // 49: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	52,  // 50: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 51: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	100, // 52: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	101, // 53: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	102, // 54: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	103, // 55: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12,  // 56: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	51,  // 57: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12,  // 58: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13,  // 59: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29,  // 60: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	106, // 61: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	106, // 62: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21,  // 63: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	55,  // 64: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	57,  // 65: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	63,  // 66: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	77,  // 67: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	78,  // 68: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	81,  // 69: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	76,  // 70: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	75,  // 71: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	73,  // 72: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	104, // 73: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	24,  // 74: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	69,  // 75: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	70,  // 76: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	71,  // 77: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	72,  // 78: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	74,  // 79: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 80: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 81: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	106, // 82: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	106, // 83: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 84: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	49,  // 85: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	78,  // 86: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	59,  // 87: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	61,  // 88: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	94,  // 89: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	94,  // 90: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	94,  // 91: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	94,  // 92: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	94,  // 93: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	94,  // 94: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	94,  // 95: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	42,  // 96: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	96,  // 97: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	96,  // 98: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	95,  // 99: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	96,  // 100: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	96,  // 101: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	97,  // 102: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	16,  // 103: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 104: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 105: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	79,  // 106: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 107: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 108: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	51,  // 109: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	54,  // 110: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 111: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	58,  // 112: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	60,  // 113: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	62,  // 114: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	64,  // 115: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	65,  // 116: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	66,  // 117: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	67,  // 118: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	67,  // 119: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	89,  // 120: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	82,  // 121: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	84,  // 122: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	86,  // 123: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	87,  // 124: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	88,  // 125: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	91,  // 126: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 127: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 128: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	50,  // 129: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	80,  // 130: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 131: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 132: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 133: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	55,  // 134: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 135: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	59,  // 136: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	61,  // 137: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	63,  // 138: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 139: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 140: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 141: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	68,  // 142: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	68,  // 143: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	90,  // 144: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	83,  // 145: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	85,  // 146: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 147: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 148: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 149: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	92,  // 150: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	127, // [127:151] is the sub-list for method output_type
-	103, // [103:127] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	44,  // 39: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	99,  // 40: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 41: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	8,   // 42: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	54,  // 43: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	53,  // 44: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	26,  // 45: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	107, // 46: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	9,   // 47: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	10,  // 48: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	11,  // 49: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	57,  // 50: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	53,  // 51: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 52: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	101, // 53: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	102, // 54: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	103, // 55: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	104, // 56: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	12,  // 57: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	52,  // 58: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	12,  // 59: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	13,  // 60: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	29,  // 61: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	107, // 62: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	107, // 63: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	21,  // 64: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	56,  // 65: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	58,  // 66: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	64,  // 67: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	78,  // 68: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	79,  // 69: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	82,  // 70: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	77,  // 71: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	76,  // 72: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	74,  // 73: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	105, // 74: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	24,  // 75: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	70,  // 76: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	71,  // 77: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	72,  // 78: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	73,  // 79: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	75,  // 80: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	14,  // 81: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	29,  // 82: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	107, // 83: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	107, // 84: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 85: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	50,  // 86: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	79,  // 87: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	60,  // 88: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	62,  // 89: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	95,  // 90: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	95,  // 91: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	95,  // 92: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	95,  // 93: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	95,  // 94: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	95,  // 95: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	95,  // 96: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	42,  // 97: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	97,  // 98: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	97,  // 99: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	96,  // 100: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	97,  // 101: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	97,  // 102: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	98,  // 103: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	16,  // 104: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	20,  // 105: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	38,  // 106: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	80,  // 107: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	17,  // 108: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	36,  // 109: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	52,  // 110: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	55,  // 111: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	27,  // 112: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	59,  // 113: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	61,  // 114: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	63,  // 115: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	65,  // 116: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	66,  // 117: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	67,  // 118: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	68,  // 119: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	68,  // 120: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	90,  // 121: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	83,  // 122: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	85,  // 123: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	87,  // 124: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	88,  // 125: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	89,  // 126: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	92,  // 127: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	19,  // 128: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	21,  // 129: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	51,  // 130: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	81,  // 131: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	18,  // 132: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	15,  // 133: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	15,  // 134: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	56,  // 135: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	15,  // 136: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	60,  // 137: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	62,  // 138: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	64,  // 139: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	15,  // 140: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	15,  // 141: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	15,  // 142: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	69,  // 143: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	69,  // 144: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	91,  // 145: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	84,  // 146: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	86,  // 147: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	15,  // 148: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	15,  // 149: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	15,  // 150: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	93,  // 151: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	128, // [128:152] is the sub-list for method output_type
+	104, // [104:128] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -9721,16 +9797,16 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[47].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[51].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[37].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[48].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[52].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   90,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

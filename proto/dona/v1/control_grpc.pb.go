@@ -68,7 +68,8 @@ type ControlPlaneClient interface {
 	//   - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//     Register again.
 	//   - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
-	//     heartbeats exceed 10 per second (burst 20), which ends the lease.
+	//     heartbeats exceed 10 per second (burst 20, plus any that were overdue), which ends
+	//     the lease.
 	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
 	//     host.
 	//   - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
@@ -190,15 +191,16 @@ type ControlPlaneClient interface {
 	// they apply.
 	StartRollout(ctx context.Context, in *StartRolloutRequest, opts ...grpc.CallOption) (*Empty, error)
 	// Pauses, resumes, approves, promotes, aborts or rolls back the service's rollout, or
-	// lifts a quarantine. Returns the resulting status.
+	// lifts a quarantine. Lifting also lets an aborted variant be released again. Returns the
+	// resulting status.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
 	//     has control characters; LIFT_QUARANTINE has no variant.
 	//   - NOT_FOUND: the service does not exist or has no rollout.
 	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
-	//     during a BREACH or without an eligible canary endpoint; the variant is not
-	//     quarantined.
+	//     during a BREACH or without an eligible canary endpoint; the variant is neither
+	//     quarantined nor aborted.
 	//
 	// Durability: durable.
 	//
@@ -730,7 +732,8 @@ type ControlPlaneServer interface {
 	//   - ABORTED: a newer stream registered the same endpoint, or the lease expired.
 	//     Register again.
 	//   - RESOURCE_EXHAUSTED: the endpoint, snapshot size or service limit is reached; or
-	//     heartbeats exceed 10 per second (burst 20), which ends the lease.
+	//     heartbeats exceed 10 per second (burst 20, plus any that were overdue), which ends
+	//     the lease.
 	//   - UNAVAILABLE: reason `draining`: the host is starting or stopping. Retry on any
 	//     host.
 	//   - ALREADY_EXISTS: a controller syncs an endpoint with this ID.
@@ -852,15 +855,16 @@ type ControlPlaneServer interface {
 	// they apply.
 	StartRollout(context.Context, *StartRolloutRequest) (*Empty, error)
 	// Pauses, resumes, approves, promotes, aborts or rolls back the service's rollout, or
-	// lifts a quarantine. Returns the resulting status.
+	// lifts a quarantine. Lifting also lets an aborted variant be released again. Returns the
+	// resulting status.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the service or action is invalid; the reason exceeds 4 KiB or
 	//     has control characters; LIFT_QUARANTINE has no variant.
 	//   - NOT_FOUND: the service does not exist or has no rollout.
 	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
-	//     during a BREACH or without an eligible canary endpoint; the variant is not
-	//     quarantined.
+	//     during a BREACH or without an eligible canary endpoint; the variant is neither
+	//     quarantined nor aborted.
 	//
 	// Durability: durable.
 	//

@@ -31,15 +31,16 @@ const (
 
 // Report is what one batch says about one service.
 type Report struct {
-	Service    string
-	ID, Caller string // the reporter's ID and its own service; either may be empty
-	Ignored    bool   // the policy's reporters do not include it
-	Calls      []*donav1.CallOutcome
-	Abandoned  []*donav1.CallOutcome
-	Applied    []*donav1.AppliedConfig
-	Unroutable uint32
-	Delay      time.Duration // for which the reporter will now report only problems
-	Arrival    time.Time     // by the clock of the calls' timestamps
+	Service      string
+	ID, Caller   string // the reporter's ID and its own service; either may be empty
+	Ignored      bool   // the policy's reporters do not include it
+	Calls        []*donav1.CallOutcome
+	Abandoned    []*donav1.CallOutcome
+	Applied      []*donav1.AppliedConfig
+	Unroutable   uint32
+	Certificates []*donav1.CertificateProblem
+	Delay        time.Duration // for which the reporter will now report only problems
+	Arrival      time.Time     // by the clock of the calls' timestamps
 }
 
 func (r *Report) current(call *donav1.CallOutcome) bool {
@@ -58,6 +59,8 @@ type Tracker struct {
 	hostID   string
 	services Services
 	downAt   map[string]time.Time // when a service with an alarm last had no endpoint; used only by Run
+
+	certificates certificates
 
 	mu      sync.Mutex
 	pending map[string]*news
@@ -78,6 +81,9 @@ func NewTracker(st store.Store, hostID string, services Services) *Tracker {
 
 // Observe adds a report.
 func (t *Tracker) Observe(r Report) {
+	if len(r.Certificates) > 0 && !r.Ignored {
+		t.certificates.observe(r.Service, r.Certificates)
+	}
 	now := time.Now().Unix()
 	caller := &donav1.CallerStatus{Id: r.ID, Service: r.Caller, HostId: t.hostID, LastReportUnix: now, Ignored: r.Ignored}
 	t.mu.Lock()

@@ -55,5 +55,6 @@ func (s *reportedService) seen(r *report, items *serviceItems, kept stats) calle
 	return callers.Report{
 		Service: items.service, ID: r.by.Name(r.id), Caller: caller, Ignored: (caller != "" || len(calls) > 0) && !s.countsCaller(caller),
 		Calls: kept.calls, Abandoned: kept.abandoned, Applied: items.applied, Unroutable: items.problems.GetUnroutable(),
+		Certificates: items.problems.GetCertificates(),
 	}
 }

@@ -12,6 +12,9 @@ import (
 // unansweredAfter is how long a batch may wait for a host before no canary counts as watched.
 const unansweredAfter = 5 * time.Second
 
+// maxCertificates is how many problems of certificates a host accepts for one service.
+const maxCertificates = 20
+
 // problems collects the routing problems since the last batch, by service.
 type problems struct {
 	mu        sync.Mutex
@@ -26,6 +29,17 @@ func (r *Reporter) Unroutable(service string) {
 // Closed reports the silent endpoints of a service that refuse connections.
 func (r *Reporter) Closed(service string, ids []string) {
 	r.editProblems(service, func(p *donav1.RoutingProblems) { p.ClosedEndpoints = ids })
+}
+
+// Certificate reports a problem with the certificate of one of a service's domains.
+func (r *Reporter) Certificate(service string, problem *donav1.CertificateProblem) {
+	sameDomain := func(other *donav1.CertificateProblem) bool { return other.Domain == problem.Domain }
+	r.editProblems(service, func(p *donav1.RoutingProblems) {
+		p.Certificates = slices.DeleteFunc(p.Certificates, sameDomain)
+		if len(p.Certificates) < maxCertificates {
+			p.Certificates = append(p.Certificates, problem)
+		}
+	})
 }
 
 func (r *Reporter) editProblems(service string, edit func(*donav1.RoutingProblems)) {

@@ -28,8 +28,9 @@ import (
 type proxyFlags struct {
 	enroll workload.TokenFlags
 
-	config proxy.Config
-	acme   autotls.Config
+	config    proxy.Config
+	acme      autotls.Config
+	automatic bool // the certificates come from an ACME CA
 
 	listen, metricsListen, takeover     string
 	redirectListen, accessLog           string
@@ -49,6 +50,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	c := &f.config
 	fs.StringVar(&f.listen, "listen", "", "address to accept requests on, such as 127.0.0.1:8080 (required without socket activation)")
 	fs.StringVar(&c.Ingress.Service, "service", "", "send every request to this service (default: route by the ingress rules)")
+	fs.StringVar(&c.Sites, "sites", "", "`FILE` with more host names, each optionally followed by its service; reloaded on change")
 	fs.StringArrayVar(&f.joins, "join", nil, "also listen as `SERVICE=ADDR`, which dona-kube adds to the Kubernetes Service during a canary; repeatable")
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
 	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
@@ -153,7 +155,7 @@ func checkProxyFlag(flag *pflag.Flag) error {
 		err = limits.Service(value)
 	case "region", "zone":
 		err = limits.OptionalName(value)
-	case "tls-cert", "tls-key", "upstream-ca", "upstream-server-name", "takeover-socket":
+	case "tls-cert", "tls-key", "upstream-ca", "upstream-server-name", "takeover-socket", "sites":
 		if value == "" {
 			return cliapp.Usagef("--%s must not be empty", flag.Name)
 		}
@@ -240,11 +242,14 @@ func (f *proxyFlags) resolveACME(fs *pflag.FlagSet) (err error) {
 			return cliapp.Usagef("--domain %v", err)
 		}
 	}
-	switch automatic := len(f.acme.Domains) > 0; {
+	hasSites := f.config.Sites != ""
+	f.automatic = len(f.acme.Domains) > 0 || hasSites && f.acme.Dir != "" && f.cert == ""
+	switch automatic := f.automatic; {
 	case automatic && f.cert != "":
 		return cliapp.Usagef("--domain cannot be combined with --tls-cert")
 	case automatic && f.acme.Dir == "":
 		return cliapp.Usagef("--domain requires --acme-dir, a directory that keeps the certificates across restarts")
+	case hasSites && f.cert != "": // the user's certificate replaces the CA of dona setup
 	case !automatic && slices.ContainsFunc([]string{"acme-dir", "acme-url", "acme-email"}, fs.Changed):
 		return cliapp.Usagef("--acme-dir, --acme-url and --acme-email require --domain")
 	case !automatic && f.cert == "" && f.redirectListen != "":

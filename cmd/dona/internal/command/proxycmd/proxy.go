@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
+	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/proxy"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
@@ -40,9 +41,14 @@ flags and residency rules, and reports each outcome for canary analysis. Without
 --service, the ingress rules select the service by host and path.
 
 The proxy keeps serving while no host is reachable. On SIGINT or SIGTERM it finishes
-the requests in flight and exits with code 0.`,
+the requests in flight and exits with code 0.
+
+$DONA_PROXY_FLAGS has the flags that apply unless the command line sets them.`,
 		Args: cliapp.Args(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := envflags.Apply(cmd.Flags(), a.Getenv(envflags.Proxy)); err != nil {
+				return cliapp.Configf("%s: %v", envflags.Proxy, err)
+			}
 			if err := f.resolve(cmd.Flags(), activated(a)); err != nil {
 				return err
 			}
@@ -84,7 +90,7 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 		defer func() { _ = file.Close() }()
 		config.AccessLog = file
 	}
-	if len(f.acme.Domains) > 0 {
+	if f.automatic {
 		if config.ACME, err = autotls.New(ctx, f.acme, w.Log); err != nil {
 			return cliapp.Configf("--acme-dir: %v", err)
 		}

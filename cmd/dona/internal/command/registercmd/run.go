@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
@@ -42,11 +44,16 @@ port is in $PORT, and replaces {port} in the arguments.
 A service that this command creates has automatic rollouts: each new variant is
 rolled out against the one that serves. When the variant is no longer required,
 dona drains the endpoint and stops the command. It exits 0 if the variant was
-retired, and 6 if it was rolled back. It does not restart the command.`,
+retired, and 6 if it was rolled back. It does not restart the command.
+
+$DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 		Example: `  dona run web --variant v2 --health / --rehearse -- python3 -m http.server {port} &
   dona rollout watch web --variant v2`,
 		Args: serviceAndCommand,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.applyDefaults(cmd.Flags(), a.Getenv(envflags.Run)); err != nil {
+				return err
+			}
 			if o.Endpoint.Variant == "" || len(args) < 2 {
 				return cliapp.Usagef("--variant and a command are required; see dona run --help")
 			}
@@ -107,6 +114,18 @@ retired, and 6 if it was rolled back. It does not restart the command.`,
 	cmd.Flags().StringVar(&o.Endpoint.RehearseURL, "rehearse-url", "", "public `URL` of the site, for rehearsals before a proxy has seen a visitor")
 	cmd.Flags().StringVar(&o.doneFile, "done-file", "", "file to create if the variant is retired or rolled back, so that a service manager can disable it")
 	return cmd
+}
+
+// applyDefaults lets --rehearse=false also cancel a default --rehearse-url.
+func (o *options) applyDefaults(flags *pflag.FlagSet, defaults string) error {
+	hasOwnURL := flags.Changed("rehearse-url")
+	if err := envflags.Apply(flags, defaults); err != nil {
+		return cliapp.Configf("%s: %v", envflags.Run, err)
+	}
+	if !hasOwnURL && !o.Endpoint.Rehearse {
+		o.Endpoint.RehearseURL = ""
+	}
+	return nil
 }
 
 // reportMissingCommand tells the hosts, so that a watch of the variant gets a result.

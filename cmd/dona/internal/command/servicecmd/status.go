@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -87,9 +88,17 @@ func showOverview(a *cliapp.App, c *cliapp.Conn) error {
 	if err != nil {
 		return err
 	}
+	shown := map[string]bool{} // every service has the alarms about the store
 	for _, status := range all {
-		if health := status.GetHealth(); health.GetOutage() != nil {
-			a.Warnf("%s: %s; see dona status %[1]s", status.GetConfig().GetService(), health.Summary)
+		service, health := status.GetConfig().GetService(), status.GetHealth()
+		if health.GetOutage() != nil {
+			a.Warnf("%s: %s; see dona status %[1]s", service, health.Summary)
+		}
+		for _, alarm := range health.GetAlarms() {
+			if !shown[alarm] {
+				a.Warnf("%s: alarm: %s", service, render.Clean(alarm))
+			}
+			shown[alarm] = true
 		}
 	}
 	return a.PrintLines(a.Style().Overview(all)...)

@@ -1,14 +1,12 @@
-// Package autotls obtains and renews the certificates of dona proxy from an ACME CA. It wraps
-// autocert so that certificates are ordered at startup, never by a client's handshake, and so
-// that failures are logged with their cause.
+// Package autotls obtains and renews the certificates of dona proxy from an ACME CA. autocert
+// places each order. This package decides when, so that no handshake causes an order, retries
+// stay within the CA's limits, and every failure has a cause that the operator can read.
 package autotls
 
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"iter"
 	"log/slog"
 	"maps"
 	"net"
@@ -24,18 +22,10 @@ import (
 	"golang.org/x/crypto/acme"
 	"golang.org/x/crypto/acme/autocert"
 	"golang.org/x/net/idna"
-
-	"github.com/dodona-project/dodona/internal/backoff"
 )
 
-const (
-	// handshakeWait is how long a handshake waits for the first attempt to load a certificate.
-	handshakeWait = 5 * time.Second
-	// An attempt can fail two validations, and CAs allow only a few failures an hour.
-	firstRetry, laterRetry = 5 * time.Minute, 30 * time.Minute
-	// unreachableRetry exceeds the minute for which autocert remembers a failure.
-	unreachableRetry = 70 * time.Second
-)
+// handshakeWait is how long a handshake waits for the first order of a certificate.
+const handshakeWait = 5 * time.Second
 
 // Config configures a Manager.
 type Config struct {
@@ -45,17 +35,17 @@ type Config struct {
 	Email   string   // optional
 }
 
-// Manager holds one certificate for each configured name.
+// Manager holds one certificate for each name.
 type Manager struct {
-	acme    *autocert.Manager
-	ca      *caTransport
-	domains map[string]*domain
-	log     *slog.Logger
-}
+	config     Config
+	store      *store
+	responder  *autocert.Manager // responds to the challenges of all orders, which it finds in store
+	servesHTTP bool
+	log        *slog.Logger
 
-type domain struct {
-	tried chan struct{} // closed after the first attempt
-	ready atomic.Bool   // autocert has a certificate, and renews it
+	mu      sync.Mutex                         // for changes of the following
+	running context.Context                    // nil before Start
+	domains atomic.Pointer[map[string]*domain] // replaced, never changed
 }
 
 // Domain validates a name, and returns the form that clients send.
@@ -75,81 +65,90 @@ func New(ctx context.Context, config Config, log *slog.Logger) (*Manager, error)
 		return nil, err
 	}
 	// Each CA has its own directory, so that a staging certificate is not served in production.
-	dir := autocert.DirCache(filepath.Join(config.Dir, strings.ReplaceAll(ca.Host, ":", "_")))
-	if err := checkWritable(ctx, dir); err != nil {
+	s, err := openStore(ctx, filepath.Join(config.Dir, strings.ReplaceAll(ca.Host, ":", "_")), log)
+	if err != nil {
 		return nil, err
 	}
-	m := &Manager{ca: &caTransport{log: log}, domains: map[string]*domain{}, log: log}
-	m.acme = &autocert.Manager{
-		Prompt: autocert.AcceptTOS, Email: config.Email, Cache: loggingCache{dir, log},
-		Client: &acme.Client{DirectoryURL: config.URL, HTTPClient: &http.Client{Transport: m.ca, Timeout: caTimeout}, RetryBackoff: requestBackoff},
-	}
-	for _, name := range config.Domains {
-		m.domains[name] = &domain{tried: make(chan struct{})}
-	}
+	m := &Manager{config: config, store: s, responder: &autocert.Manager{Cache: s}, log: log}
+	m.domains.Store(&map[string]*domain{})
+	m.Update(nil, nil)
 	return m, nil
 }
 
 // Start loads or orders the certificates in the background. The CA will connect to the listeners.
 func (m *Manager) Start(ctx context.Context) {
-	for name, d := range m.domains {
-		go m.obtain(ctx, name, d)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.running = ctx
+	go m.store.keepSaving(ctx)
+	for _, d := range *m.domains.Load() {
+		d.start(ctx)
 	}
 }
 
-func (m *Manager) obtain(ctx context.Context, name string, d *domain) {
-	markTried := sync.OnceFunc(func() { close(d.tried) })
-	for next := firstRetry; ; {
-		cert, err := m.certificate(name)
-		d.ready.Store(err == nil)
-		markTried()
-		if err == nil {
-			m.log.Info("certificate ready", "domain", name, "expires", cert.Leaf.NotAfter)
-			return
+// Update serves the names of the Config and the added ones, except the removed ones. It also
+// repeats failed orders immediately, because the operator may have fixed their cause.
+func (m *Manager) Update(added, removed []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	previous, next := *m.domains.Load(), map[string]*domain{}
+	for _, name := range slices.Concat(m.config.Domains, added) {
+		switch {
+		case next[name] != nil, slices.Contains(removed, name):
+		case previous[name] != nil:
+			next[name] = previous[name]
+			next[name].retryNow()
+		default:
+			next[name] = newDomain(m, name)
 		}
-		wait := unreachableRetry
-		if !errors.As(err, new(*url.Error)) {
-			wait, next = next, laterRetry
+	}
+	m.domains.Store(&next)
+	if m.running == nil {
+		return
+	}
+	for name, d := range previous {
+		if next[name] == nil {
+			d.stop()
 		}
-		m.log.Error("cannot obtain a certificate", "domain", name, "error", m.ca.explain(name, err), "retry_in", wait)
-		if backoff.Sleep(ctx, wait) != nil {
-			return
+	}
+	for name, d := range next {
+		if previous[name] == nil {
+			d.start(m.running)
 		}
 	}
 }
 
-// certificate always selects ECDSA. Given a client's own hello, autocert could order RSA too.
-func (m *Manager) certificate(name string) (*tls.Certificate, error) {
-	return m.acme.GetCertificate(&tls.ClientHelloInfo{ServerName: name, CipherSuites: []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256}})
-}
+func (m *Manager) find(name string) *domain { return (*m.domains.Load())[strings.ToLower(name)] }
 
 // GetCertificate is for tls.Config, whose NextProtos must include acme.ALPNProto.
 func (m *Manager) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	name := strings.ToLower(hello.ServerName)
-	d := m.domains[name]
+	d := m.find(hello.ServerName)
 	if d == nil {
-		return nil, fmt.Errorf("server name %q is not listed in --domain", name)
+		return nil, fmt.Errorf("server name %q is not listed in --domain", hello.ServerName)
 	}
 	if slices.Equal(hello.SupportedProtos, []string{acme.ALPNProto}) {
-		return m.acme.GetCertificate(hello)
+		return m.responder.GetCertificate(hello)
 	}
-	select {
-	case <-d.tried:
-	case <-time.After(handshakeWait):
+	if d.certificate.Load() == nil {
+		select {
+		case <-d.tried:
+		case <-time.After(handshakeWait):
+		}
 	}
-	if !d.ready.Load() {
-		return nil, fmt.Errorf("no certificate for %s yet", name)
+	if cert := d.certificate.Load(); cert != nil {
+		return cert, nil
 	}
-	return m.certificate(name)
+	return nil, fmt.Errorf("no certificate for %s yet", d.name)
 }
 
-// HTTPHandler responds to HTTP challenges, and passes other requests for the configured names
-// to next. Call it before Start.
+// HTTPHandler responds to HTTP challenges, and passes other requests for the served names to
+// next. Call it before Start.
 func (m *Manager) HTTPHandler(next http.Handler) http.Handler {
-	challenges := m.acme.HTTPHandler(next)
+	m.servesHTTP = true
+	challenges := m.responder.HTTPHandler(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		name := strings.ToLower((&url.URL{Host: r.Host}).Hostname())
-		if m.domains[strings.TrimSuffix(name, ".")] == nil {
+		name := (&url.URL{Host: r.Host}).Hostname()
+		if m.find(strings.TrimSuffix(name, ".")) == nil {
 			http.Error(w, "unknown host name", http.StatusNotFound)
 			return
 		}
@@ -157,15 +156,18 @@ func (m *Manager) HTTPHandler(next http.Handler) http.Handler {
 	})
 }
 
-// Domains returns the configured names.
-func (m *Manager) Domains() iter.Seq[string] { return maps.Keys(m.domains) }
+// Status describes the certificate of one name.
+type Status struct {
+	Domain  string
+	Expires time.Time // zero if there is none
+	Problem error     // nil unless an operator should act
+}
 
-// Expiry returns the Unix time at which a configured name's certificate expires, or 0 if it has none.
-func (m *Manager) Expiry(name string) int64 {
-	if m.domains[name].ready.Load() {
-		if cert, err := m.certificate(name); err == nil {
-			return cert.Leaf.NotAfter.Unix()
-		}
+// Statuses returns the status of each name, in order.
+func (m *Manager) Statuses() (all []Status) {
+	domains := *m.domains.Load()
+	for _, name := range slices.Sorted(maps.Keys(domains)) {
+		all = append(all, domains[name].status())
 	}
-	return 0
+	return all
 }

@@ -42,6 +42,11 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 		w.reject(http.StatusServiceUnavailable, "overloaded", "too many requests in progress\n")
 		return
 	}
+	router := s.ingressFor(r.Host)
+	if router == nil {
+		w.rejectRemovedSite()
+		return
+	}
 	if w.upload != nil {
 		if limit := s.config.MaxBodyBytes; limit > 0 && r.ContentLength > limit {
 			w.rejectTooLarge()
@@ -63,7 +68,7 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 		defer context.AfterFunc(r.Context(), ctx.abort)()
 		r = r.WithContext(ctx)
 	}
-	s.ingress.Forward(w, r, &w.result)
+	router.Forward(w, r, &w.result)
 	w.complete = true
 }
 

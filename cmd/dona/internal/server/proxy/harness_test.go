@@ -185,6 +185,7 @@ type process struct {
 	Redirect          string `json:"redirect_listen"`
 	stderr, accessLog string // files
 	terminate, wait   func()
+	pid               int
 }
 
 func (c *cluster) launch(flags ...string) *process {
@@ -202,6 +203,7 @@ func (c *cluster) launch(flags ...string) *process {
 	stdout, err := cmd.StdoutPipe()
 	systest.Must(t, err)
 	systest.Must(t, cmd.Start())
+	p.pid = cmd.Process.Pid
 	p.terminate = sync.OnceFunc(func() { _ = cmd.Process.Signal(syscall.SIGTERM) })
 	p.wait = sync.OnceFunc(func() {
 		kill := time.AfterFunc(systest.Patience, func() { _ = cmd.Process.Kill() })

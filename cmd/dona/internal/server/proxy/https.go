@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/crypto/acme"
 )
 
@@ -27,22 +26,6 @@ func (c *Config) tlsConfig() *tls.Config {
 		return nil
 	}
 	return config
-}
-
-func (s *Server) registerExpiry() {
-	register := func(domain string, expiry func() int64) {
-		s.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "dona_proxy_certificate_expiry_timestamp_seconds", Help: "When the listener's certificate expires; 0 if there is none yet.",
-			ConstLabels: prometheus.Labels{"domain": domain},
-		}, func() float64 { return float64(expiry()) }))
-	}
-	if manager := s.config.ACME; manager != nil {
-		for domain := range manager.Domains() {
-			register(domain, func() int64 { return manager.Expiry(domain) })
-		}
-	} else if cert := s.config.Certificate; cert != nil {
-		register("", func() int64 { return cert.current.Load().Leaf.NotAfter.Unix() })
-	}
 }
 
 // redirectServer redirects to the HTTPS listener, and responds to ACME challenges.

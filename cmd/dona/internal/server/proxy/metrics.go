@@ -91,8 +91,8 @@ func newMetrics(s *Server) *metrics {
 }
 
 func (s *Server) stale() bool {
-	for _, rule := range s.ingress.Table().Rules() {
-		if s.client.Service(rule.Service).Status().Problem != nil {
+	for _, service := range s.routedServices() {
+		if s.client.Service(service).Status().Problem != nil {
 			return true
 		}
 	}

@@ -43,6 +43,7 @@ type Config struct {
 	TrustedProxies []netip.Prefix   // peers whose forwarding headers are kept
 	Certificate    *Certificate     // nil = plaintext, unless ACME is set
 	ACME           *autotls.Manager // nil = no automatic certificates
+	Sites          string           // a file of package sitefile, which is reloaded on change; optional
 	NoVia          bool             // do not add this proxy to the Via header
 
 	MaxConnections  int           // required
@@ -62,6 +63,7 @@ type Server struct {
 	config    Config
 	client    *dona.Client
 	ingress   *dona.Ingress
+	sites     sites
 	metrics   *metrics
 	accessLog *logqueue.Queue // nil = none
 	warnings  *rate.Limiter
@@ -79,16 +81,22 @@ type Server struct {
 
 // New returns a server that routes with client.
 func New(client *dona.Client, config Config) (*Server, error) {
-	s := &Server{config: config, client: client, warnings: rate.NewLimiter(1, 10), members: map[string]*Server{}}
+	s := &Server{client: client, warnings: rate.NewLimiter(1, 10), members: map[string]*Server{}}
 	config.Ingress.Request, config.Ingress.Rewrite = config.Targeting.request, s.rewrite
 	config.Ingress.Plaintext, s.buffers.limit = endpoint.Transports, config.BufferBytes
 	config.Ingress.NoUploadTimeout = true // ClientTimeout applies
+	s.config, s.sites.byService = config, map[string]*site{}
 	var err error
 	if s.ingress, err = client.Ingress(config.Ingress); err != nil {
 		return nil, err
 	}
+	if config.Sites != "" {
+		if err := s.loadSites(); err != nil {
+			return nil, err
+		}
+	}
 	s.metrics = newMetrics(s)
-	s.registerExpiry()
+	s.Register(expiryCollector{s})
 	return s, nil
 }
 
@@ -138,6 +146,12 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	}
 	if s.config.ACME != nil {
 		s.config.ACME.Start(running)
+	}
+	if s.config.Secure() {
+		work.Go(func() { s.reportCertificates(running) })
+	}
+	if s.config.Sites != "" {
+		work.Go(func() { s.watchSites(running) })
 	}
 	if s.membership != nil {
 		work.Go(func() { s.membership.closeUnused(l) })
