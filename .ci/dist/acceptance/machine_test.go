@@ -22,7 +22,9 @@ import (
 // The test's network namespace has no route out, and the CA's name leads to Pebble.
 const (
 	caName    = "acme-v02.api.letsencrypt.org"
-	hostsFile = "127.0.0.1 localhost\n10.0.0.1 example.com\n10.0.0.253 elsewhere.example.com\n10.0.0.254 " + caName + "\n"
+	hostsFile = "127.0.0.1 localhost\n10.0.0.1 example.com\n10.0.0.253 elsewhere.example.com\n10.0.0.254 " + caName + "\n" +
+		"10.0.0.4 example.org www.example.org blog.example.org shop.example.org\n" + cdnAddress + " cdn.example.org\n"
+	cdnAddress = "10.0.0.252"
 )
 
 // network connects the machines, the visitors and the CA.
@@ -40,10 +42,11 @@ func newNetwork(t *testing.T) *network {
 		ip link add lan address 02:00:00:00:00:fe type bridge
 		ip address add 10.0.0.254/24 dev lan
 		ip address add 10.0.0.253/24 dev lan
+		ip address add $4/24 dev lan
 		ip link set lan up
 		mount --bind $1 /etc/hosts
 		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=DNS:$3,IP:127.0.0.1 -keyout $2/key -out $2/cert`,
-		"sh", writeFile(t, hostsFile), dir, caName)
+		"sh", writeFile(t, hostsFile), dir, caName, cdnAddress)
 	local.start(t, "env", "PEBBLE_VA_NOSLEEP=1", "pebble", "-config", writeFile(t, fmt.Sprintf(`{"pebble": {
 		"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
 		"certificate": "%s/cert", "privateKey": "%[1]s/key", "httpPort": 80, "tlsPort": 443}}`, dir)))

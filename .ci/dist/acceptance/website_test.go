@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -49,6 +50,9 @@ func TestWebsite(t *testing.T) {
 	n := newNetwork(t)
 	w := &website{first: n.newMachine(t, 1), second: n.newMachine(t, 2), spare: n.newMachine(t, 3)}
 	w.client = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: certPool(n.roots)}}}
+	var other sync.WaitGroup // both mostly wait
+	defer other.Wait()
+	other.Go(func() { t.Run("sites", func(t *testing.T) { testSites(t, n, w.client) }) })
 	for _, stage := range []struct {
 		name string
 		run  func(*testing.T)

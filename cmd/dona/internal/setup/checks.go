@@ -37,7 +37,7 @@ func (p *Plan) preflight(ctx context.Context, r Request) error {
 		return errors.New("this machine has a dona-proxy that was configured manually; to replace it, stop dona-proxy and dona-agent@proxy, and remove /etc/dona/proxy.token")
 	}
 	for _, domain := range r.Domains {
-		if _, err := m.lookup(ctx, domain); err != nil {
+		if _, err := m.lookup(ctx, domain); err != nil && s.Listen == "" {
 			return fmt.Errorf("the domain %s does not resolve; check its spelling, and point its A or AAAA record at this machine (%w)", domain, err)
 		}
 	}
@@ -55,8 +55,14 @@ func (p *Plan) checkName(ctx context.Context) error {
 	if uid, _ := m.run(ctx, nil, "id", "-u", name); uid == "0" { // empty if there is no such user
 		return fmt.Errorf("the application would run as %s, which has all privileges; choose another service name", name)
 	}
-	if p.state.Settings.Service != "" {
+	if p.saved.find(name).Service != "" {
 		return nil
+	}
+	// The user of a machine's first site may have been prepared for it.
+	account, _ := m.run(ctx, nil, "getent", "passwd", name) // empty if there is no such user
+	isOurs := strings.Contains(account, ":"+userComment+":") || m.exists(identityDir(name))
+	if account != "" && !isOurs && p.saved.First.Service != "" {
+		return fmt.Errorf("the user %s already exists, and each site requires its own; choose another service name", name)
 	}
 	if unit := packagedUnits + name + "@.service"; m.exists(unit) {
 		return fmt.Errorf("%s belongs to other software; choose another service name", unit)
@@ -115,10 +121,7 @@ func (m *Machine) checkPort(ctx context.Context, address string) error {
 // this machine under that name.
 func (p *Plan) checkCertificate(ctx context.Context, domain string) error {
 	m := p.machine
-	if env, err := m.read(proxyEnv); err == nil && !strings.Contains(env, domain) {
-		return fmt.Errorf("your edited %s does not have that domain; add it there and restart %s, or change --domain", proxyEnv, proxyUnit)
-	}
-	err := m.awaitCertificate(ctx, domain)
+	err := m.awaitCertificate(ctx, domain, p.sitesWritten)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -127,24 +130,22 @@ func (p *Plan) checkCertificate(ctx context.Context, domain string) error {
 	if foreign := slices.DeleteFunc(addresses, isLocal); len(foreign) > 0 {
 		advice = fmt.Sprintf("%s resolves to %s, which is not an address of this machine; correct --domain or its DNS records, or forward ports 80 and 443 here", domain, strings.Join(foreign, " and "))
 	}
-	// A restarted proxy tries again without waiting for its backoff.
-	return errors.Join(fmt.Errorf("the proxy has no certificate (%w): %s", err, advice), p.requireRestart(proxyUnit))
+	return fmt.Errorf("the proxy has no certificate (%w): %s", err, advice)
 }
 
-// awaitCertificate returns early if the running proxy has logged a failed attempt.
-func (m *Machine) awaitCertificate(ctx context.Context, domain string) error {
+// awaitCertificate returns early if the proxy logs that an order has failed. A failed validation
+// is not enough, because the CA then tries the other port.
+func (m *Machine) awaitCertificate(ctx context.Context, domain string, since time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, certificateTimeout)
 	defer cancel()
-	invocation, err := m.run(ctx, nil, "systemctl", "show", "--value", "--property=InvocationID", proxyUnit)
-	if err != nil {
-		return err
-	}
+	recent := fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000)
 	for {
-		if err = m.handshake(ctx, domain); err == nil {
+		err := m.handshake(ctx, domain)
+		if err == nil {
 			return nil
 		}
-		for _, line := range slices.Backward(m.log(ctx, "_SYSTEMD_INVOCATION_ID="+invocation)) {
-			if fields, cause, ok := strings.Cut(line, "error="); ok && strings.Contains(fields, " domain="+domain+" ") {
+		for _, line := range slices.Backward(m.log(ctx, proxyUnit, recent)) {
+			if _, cause, found := strings.Cut(line, `msg="cannot obtain a certificate" domain=`+domain+" error="); found {
 				return errors.New(cause)
 			}
 		}

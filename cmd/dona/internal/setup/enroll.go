@@ -32,7 +32,7 @@ func (m *Machine) newCredential(ctx context.Context, service string) (credential
 	if err != nil {
 		return credential{}, err
 	}
-	out, err := m.run(ctx, nil, as(hostUser, "dona", "svid", "token", "create", "--service", service, "--identity", operatorDir)...)
+	out, err := m.run(ctx, nil, asOperator("svid", "token", "create", "--service", service)...)
 	return credential{Token: tokenfile.Parse(out), Bundle: string(bundle)}, err
 }
 

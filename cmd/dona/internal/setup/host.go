@@ -44,7 +44,10 @@ func (p *Plan) planHost(open bool) error {
 		return err
 	}
 	if len(changes) > 0 {
-		description := fmt.Sprintf("accept other machines: set %s in %s, which restarts the host", strings.Join(slices.Sorted(maps.Keys(changes)), ", "), hostConfig)
+		description := fmt.Sprintf("set %s in %s, which restarts the host", strings.Join(slices.Sorted(maps.Keys(changes)), ", "), hostConfig)
+		if open {
+			description = "accept other machines: " + description
+		}
 		p.add(description, func(ctx context.Context) error { return p.editHostConfig(ctx, changes) })
 	}
 	if err := p.planFiles(hostFiles()); err != nil {
@@ -64,7 +67,8 @@ func (p *Plan) planHost(open bool) error {
 	return nil
 }
 
-// hostChanges returns the settings that open the host to other machines, if open is set.
+// hostChanges returns the settings that open the host to other machines, if open is set,
+// and that let an open host rehearse.
 // It replaces only default listeners, and only adds to the certificate's names.
 func (p *Plan) hostChanges(open bool) (map[string]string, error) {
 	path := "" // a new host has the defaults
@@ -92,14 +96,19 @@ func (p *Plan) hostChanges(open bool) (map[string]string, error) {
 		}
 	}
 	if !open {
-		return nil, nil
+		clear(changes)
+	}
+	// The application on this machine has a loopback address, which an open host does not call by default.
+	_, configured := c.Plugins["analysis/"+rehearsal.Provider]
+	rehearses := slices.ContainsFunc(p.next.serving(), func(s Settings) bool { return s.Rehearse })
+	if p.Settings.Advertise != "" && rehearses && !configured {
+		changes["plugins.analysis."+rehearsal.Provider+".env.PROBE_ALLOW"] = "loopback"
+	}
+	if !open {
+		return changes, nil
 	}
 	if !c.BootstrapPublic {
 		changes["bootstrap.reach"] = "tls"
-	}
-	// The application on this machine has a loopback address, which an open host does not call by default.
-	if _, configured := c.Plugins["analysis/"+rehearsal.Provider]; p.Settings.Rehearse && !configured {
-		changes["plugins.analysis."+rehearsal.Provider+".env.PROBE_ALLOW"] = "loopback"
 	}
 	if name := p.Settings.Advertise; !slices.Contains(c.SANs, name) {
 		changes["identity.sans"] = strings.Join(append(c.SANs, name), ",")

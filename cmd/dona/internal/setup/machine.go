@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
@@ -66,13 +67,18 @@ func as(user string, command ...string) []string {
 	return append([]string{"runuser", "-u", user, "--"}, command...)
 }
 
+// asOperator returns a dona command with the admin identity of this machine's host.
+func asOperator(args ...string) []string {
+	return as(hostUser, slices.Concat([]string{"dona"}, args, []string{"--identity", operatorDir})...)
+}
+
 func (m *Machine) active(ctx context.Context, unit string) bool {
 	return m.do(ctx, "systemctl", "is-active", unit) == nil
 }
 
-// log returns the last lines of the journal that match a filter, if they are available.
-func (m *Machine) log(ctx context.Context, filter string) []string {
-	out, _ := m.run(ctx, nil, "journalctl", "--quiet", "--output=cat", "--lines=50", "--boot", filter)
+// log returns the lines of a unit that a flag of journalctl selects, if they are available.
+func (m *Machine) log(ctx context.Context, unit, selection string) []string {
+	out, _ := m.run(ctx, nil, "journalctl", "--quiet", "--output=cat", "--boot", selection, "_SYSTEMD_UNIT="+unit)
 	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' })
 }
 

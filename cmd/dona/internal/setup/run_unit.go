@@ -14,6 +14,8 @@ const (
 	versionEnv    = "# Optional, and overrides those for one version. A rollback does not undo a change of the shared file.\n" +
 		"EnvironmentFile=-/etc/dona/%p@%i.env\n"
 
+	requiresProgram = "# After the package is removed, skip the unit instead of restarting it forever.\nConditionFileIsExecutable=/usr/bin/dona\n"
+
 	doneFileFlag  = "--done-file %t/%N/done"
 	restartAlways = "\nRestart=always\n"
 
@@ -32,7 +34,7 @@ ExecStopPost=-+/bin/sh -c 'test ! -e "%t/%N/done" || test "$$EXIT_STATUS" = 6 ||
 // planRunUnit writes the application's unit.
 func (p *Plan) planRunUnit(template string) error {
 	_, body, _ := strings.Cut(template, "[Unit]") // without the instructions for copying it
-	unit := file{name: localUnits + p.Settings.Service + "@.service", text: header + "[Unit]" + body, mode: 0o644}
+	unit := file{name: applicationUnit(p.Settings.Service), text: header + "[Unit]" + body, mode: 0o644}
 	override := p.doneFileOverride()
 	adapt := func(text string) string {
 		if override == "" {
@@ -89,6 +91,9 @@ func repairRunUnit(text string) (repaired string, ok bool) {
 	}
 	text = strings.Replace(text, command, command+stopIfRetired, 1)
 	text = strings.Replace(text, sharedEnvLine, sharedEnvLine+versionEnv, 1)
+	if strings.Contains(command, "=/usr/bin/dona ") {
+		text = strings.Replace(text, "\n\n[Service]\n", "\n"+requiresProgram+"\n[Service]\n", 1)
+	}
 	text = strings.Replace(text, oldRestartComment, restartComment, 1)
 	return strings.Replace(text, oldRestartRule, restartRule, 1), true
 }

@@ -17,20 +17,28 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 )
 
-// Settings describe a machine. They are saved, so a later run needs only those that change.
+// Settings describe a site. They are saved, so a later run needs only those that change.
 type Settings struct {
 	Service    string   `json:"service"`
 	Command    []string `json:"command,omitempty"`
 	Health     string   `json:"health,omitempty"`
 	HealthHost string   `json:"health_host,omitempty"` // the site's first domain, which the application accepts as Host
 	Domains    []string `json:"domains,omitempty"`     // as autotls.Domain returns them
-	Listen     string   `json:"listen,omitempty"`      // plain HTTP, instead of Domains
-	ACMEURL    string   `json:"acme_url,omitempty"`
-	ACMEEmail  string   `json:"acme_email,omitempty"`
-	Advertise  string   `json:"advertise,omitempty"` // at which other machines reach this one's host
-	Remote     string   `json:"remote,omitempty"`    // the Advertise of the machine that this one joined
-	Rehearse   bool     `json:"rehearse,omitempty"`  // set when a site is first set up
+	Remote     string   `json:"remote,omitempty"`      // the Advertise of the machine that this one joined
+	Rehearse   bool     `json:"rehearse,omitempty"`    // set when a site is first set up
+	Removed    bool     `json:"removed,omitempty"`
+
+	// Only the first site has these, which apply to all.
+	Listen         string   `json:"listen,omitempty"` // plain HTTP, instead of its Domains
+	ACMEURL        string   `json:"acme_url,omitempty"`
+	ACMEEmail      string   `json:"acme_email,omitempty"`
+	AccessLog      bool     `json:"access_log,omitempty"`
+	TrustedProxies []string `json:"trusted_proxies,omitempty"`
+	Advertise      string   `json:"advertise,omitempty"` // at which other machines reach this one's host
 }
+
+// noProxies empties the list of trusted proxies.
+const noProxies = "none"
 
 // Joined reports whether the machine uses the host and the proxy of another.
 func (s Settings) Joined() bool { return s.Remote != "" }
@@ -45,6 +53,17 @@ type Request struct {
 	Join   *Invitation
 	Invite bool
 	Start  string // a variant
+	Remove bool
+
+	SetsAccessLog bool // otherwise AccessLog keeps its saved value
+}
+
+// configuresFirstMachine reports whether the request has a flag of the host or the proxy.
+func (r Request) configuresFirstMachine() bool {
+	hasText := r.Listen+r.ACMEURL+r.ACMEEmail+r.Advertise != ""
+	hasList := len(r.Domains)+len(r.TrustedProxies) > 0
+	hasSwitch := r.Invite || r.SetsAccessLog
+	return hasText || hasList || hasSwitch
 }
 
 // ErrIncomplete means that a machine's first request does not specify what to set up.
@@ -57,8 +76,11 @@ var (
 
 // Validate checks the syntax of the request, except for its domains.
 func (r Request) Validate() error {
+	configuresSite := r.Join != nil || len(r.Command) > 0 || r.Health+r.Start != ""
 	switch {
-	case r.Join != nil && (len(r.Domains) > 0 || r.Listen+r.ACMEURL+r.ACMEEmail+r.Advertise != "" || r.Invite):
+	case r.Remove && (configuresSite || r.configuresFirstMachine()):
+		return errors.New("--remove can be combined only with --dry-run")
+	case r.Join != nil && r.configuresFirstMachine():
 		return errors.New("--join can be combined only with --start, --health and a command")
 	case r.Join != nil && r.Join.Service != r.Service:
 		return fmt.Errorf("the invitation is for the service %s, not %s", r.Join.Service, r.Service)
@@ -91,7 +113,14 @@ func (s Settings) validate() error {
 	if s.Advertise != "" && !routable(s.Advertise) {
 		return fmt.Errorf("--advertise must be an IP address or a DNS name with a dot that other machines can reach, without a port, got %q", s.Advertise)
 	}
-	for _, word := range slices.Concat(s.Command, []string{s.Health, s.HealthHost, s.ACMEURL}) {
+	for _, text := range s.TrustedProxies {
+		_, notAddress := netip.ParseAddr(text)
+		_, notRange := netip.ParsePrefix(text)
+		if notAddress != nil && notRange != nil && text != noProxies {
+			return fmt.Errorf("--trusted-proxy must be an IP address, a CIDR range or %s, got %q", noProxies, text)
+		}
+	}
+	for _, word := range slices.Concat(s.Command, s.TrustedProxies, []string{s.Health, s.HealthHost, s.ACMEURL, s.ACMEEmail}) {
 		if strings.ContainsFunc(word, unicode.IsControl) || !utf8.ValidString(word) {
 			return fmt.Errorf("%q contains a control character or invalid UTF-8", word)
 		}
@@ -101,47 +130,4 @@ func (s Settings) validate() error {
 
 func routable(name string) bool {
 	return dnsName.MatchString(name) || net.ParseIP(name).IsGlobalUnicast()
-}
-
-// resolve completes the request with the saved settings, the invitation and the defaults.
-func (r Request) resolve(saved Settings) (Settings, error) {
-	s := r.Settings
-	if saved.Service != "" && saved.Service != s.Service {
-		return s, fmt.Errorf("this machine is set up for the service %s, and dona setup manages only one; see docs/guides/release.md to add another", saved.Service)
-	}
-	if r.Join != nil {
-		if saved.Service != "" && !saved.Joined() {
-			return s, errors.New("this machine runs its own host; use --join on the new machine")
-		}
-		if saved.Service == "" {
-			saved.Command, saved.Health, saved.HealthHost = r.Join.Command, r.Join.Health, r.Join.HealthHost
-		}
-		saved.Remote = r.Join.Remote
-	}
-	s.Health, s.Advertise, s.Remote = cmp.Or(s.Health, saved.Health), cmp.Or(s.Advertise, saved.Advertise), saved.Remote
-	s.Rehearse = saved.Rehearse || saved.Service == "" && !s.Joined()
-	if len(s.Command) == 0 {
-		s.Command = saved.Command
-	}
-	if len(s.Command) == 0 {
-		s.Command = []string{"./start"}
-	}
-	if len(s.Domains) == 0 && s.Listen == "" {
-		s.Domains, s.Listen = saved.Domains, saved.Listen
-	}
-	if s.HealthHost = saved.HealthHost; len(s.Domains) > 0 && !slices.Contains(s.Domains, s.HealthHost) {
-		s.HealthHost = s.Domains[0]
-	}
-	if len(s.Domains) > 0 {
-		s.ACMEURL, s.ACMEEmail = cmp.Or(s.ACMEURL, saved.ACMEURL), cmp.Or(s.ACMEEmail, saved.ACMEEmail)
-	}
-	switch hasProxy := len(s.Domains) > 0 || s.Listen != ""; {
-	case s.Joined() && (hasProxy || s.Advertise+s.ACMEURL+s.ACMEEmail != "" || r.Invite):
-		return s, fmt.Errorf("the host and the proxy run on %s; run this command there", s.Remote)
-	case !s.Joined() && !hasProxy:
-		return s, ErrIncomplete
-	case r.Invite && s.Advertise == "":
-		return s, errors.New("--invite requires --advertise with the address at which the new machine reaches this one")
-	}
-	return s, s.validate()
 }

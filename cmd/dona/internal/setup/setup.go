@@ -1,4 +1,4 @@
-// Package setup prepares a systemd machine that has the Dodona package to serve a website.
+// Package setup prepares a systemd machine that has the Dodona package to serve websites.
 // dona setup calls it. It runs the same commands that an operator would, and every step can be
 // repeated after a failure.
 package setup
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 const (
@@ -18,6 +19,9 @@ const (
 
 	hostUser  = "dona-host"
 	proxyUser = "dona-proxy" // also the service name in its identity
+
+	// userComment marks the users that setup creates, which it can reuse after an interrupted run.
+	userComment = "Dodona site"
 )
 
 // A Step is one change or check.
@@ -28,12 +32,15 @@ type Step struct {
 
 // A Plan lists the steps that bring a machine to the requested state.
 type Plan struct {
-	Settings Settings // the request, completed with the settings of the previous run
+	Settings Settings // of the request's site, with those of the host and the proxy
 	Steps    []Step
 	Warnings []string
 
-	machine *Machine
-	state   *state
+	machine      *Machine
+	state        *state
+	request      Request
+	saved, next  sites
+	sitesWritten time.Time // when the proxy was asked to order the missing certificates
 }
 
 // NewPlan checks a valid request against the machine, and changes nothing.
@@ -42,35 +49,55 @@ func NewPlan(ctx context.Context, m *Machine, r Request) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{machine: m, state: saved}
-	if p.Settings, err = r.resolve(saved.Settings); err != nil {
+	p := &Plan{machine: m, state: saved, request: r, saved: saved.sites}
+	if p.next, err = r.resolve(p.saved); err != nil {
 		return nil, err
+	}
+	p.Settings = p.next.find(r.Service)
+	p.Settings.Listen, p.Settings.Advertise = p.next.First.Listen, p.next.First.Advertise
+	if r.Remove {
+		return p, p.planRemoval()
 	}
 	if err := p.preflight(ctx, r); err != nil {
 		return nil, err
 	}
+	return p, p.planSite(ctx)
+}
+
+func (p *Plan) planSite(ctx context.Context) error {
+	r, joined := p.request, p.Settings.Joined()
 	p.planUser(ctx)
-	if p.Settings.Joined() {
+	if joined {
 		p.planJoin(r.Join)
 	} else if err := p.planHost(r.Advertise != ""); err != nil {
-		return nil, err
+		return err
 	}
-	p.add("save the settings in "+stateFile, func(context.Context) error {
-		p.state.Settings = p.Settings
-		return p.state.save(m)
-	})
 	if err := p.planApplication(); err != nil {
-		return nil, err
+		return err
 	}
-	if !p.Settings.Joined() {
-		if err := p.planProxy(); err != nil {
-			return nil, err
+	if !joined {
+		if err := p.planProxyFiles(); err != nil {
+			return err
 		}
+		p.warnAboutRules(ctx)
+	}
+	p.planSave()
+	p.addCommand("reload systemd", "systemctl", "daemon-reload")
+	if !joined {
+		p.planProxyStart()
 	}
 	if r.Start != "" {
 		p.planStart(p.Settings.Service + "@" + r.Start + ".service")
 	}
-	return p, nil
+	return nil
+}
+
+// planSave follows the changes of the users' files, which require the previous settings.
+func (p *Plan) planSave() {
+	p.add("save the settings in "+stateFile, func(context.Context) error {
+		p.state.sites = p.next
+		return p.state.save(p.machine)
+	})
 }
 
 func (p *Plan) add(description string, do func(context.Context) error) {
@@ -88,7 +115,7 @@ func (p *Plan) warnf(format string, args ...any) {
 func (p *Plan) planUser(ctx context.Context) {
 	name := p.Settings.Service
 	if p.machine.do(ctx, "id", "-u", name) != nil {
-		p.addCommand("create the user "+name, "useradd", "--system", "--user-group", "--no-create-home",
+		p.addCommand("create the user "+name, "useradd", "--system", "--user-group", "--no-create-home", "--comment", userComment,
 			"--home-dir", stateDir(name), "--shell", "/usr/sbin/nologin", name)
 	}
 	if dir := "/srv/" + name; !p.machine.exists(dir) {
@@ -104,28 +131,39 @@ func (p *Plan) planApplication() error {
 	if err := p.planRunUnit(template); err != nil {
 		return err
 	}
-	if err := p.planFiles([]file{applicationEnv(p.Settings)}); err != nil {
+	old, s := p.saved.find(p.Settings.Service), p.Settings
+	if err := p.planFiles([]file{applicationDropIn(s, p.next.First)}); err != nil {
 		return err
 	}
-	old, s := p.state.Settings, p.Settings
-	if old.Service != "" && (old.Health != s.Health || old.Remote != s.Remote || !slices.Equal(old.Command, s.Command)) {
+	changed := old.Health != s.Health || old.Remote != s.Remote || !slices.Equal(old.Command, s.Command)
+	if changed && p.saved.serves(s.Service) {
 		p.warnf("running versions keep their settings until you run: systemctl restart '%s@*'. "+
 			"Every version gets the new ones at its next start; to change only one version, use /etc/dona/%[1]s@VARIANT.env instead", s.Service)
 	}
-	p.addCommand("reload systemd", "systemctl", "daemon-reload")
-	return nil
+	return p.planApplicationEnv()
 }
 
-func (p *Plan) planProxy() error {
-	if err := p.planFiles(proxyFiles(p.Settings)); err != nil {
+// planProxyFiles always writes the list of sites, which makes the proxy repeat its failed orders.
+func (p *Plan) planProxyFiles() error {
+	p.add("write "+sitesFile, func(context.Context) error {
+		p.sitesWritten = time.Now()
+		return p.machine.write(sitesFile, "# Generated by dona setup, which overwrites this file.\n"+p.next.names().String(), 0o644)
+	})
+	if err := p.planFiles(proxyFiles(p.next.First)); err != nil {
 		return err
 	}
+	return p.planProxyEnv()
+}
+
+func (p *Plan) planProxyStart() {
 	p.planStart(socketUnit)
 	p.planStart(proxyUnit)
+	if p.Settings.Listen != "" {
+		return
+	}
 	for _, domain := range p.Settings.Domains {
 		p.add("check the certificate of "+domain, func(ctx context.Context) error { return p.checkCertificate(ctx, domain) })
 	}
-	return nil
 }
 
 // planStart enables a unit and waits until it is ready. It restarts the unit only if its
@@ -141,8 +179,8 @@ func (p *Plan) planStart(unit string) {
 			verb = "restart"
 		}
 		if err := m.do(ctx, "systemctl", verb, unit); err != nil {
-			if lines := m.log(ctx, "_SYSTEMD_UNIT="+unit); len(lines) > 0 {
-				return fmt.Errorf("it failed; journalctl -u %s ends with: %s", unit, strings.Join(lines[max(0, len(lines)-3):], " | "))
+			if lines := m.log(ctx, unit, "--lines=3"); len(lines) > 0 {
+				return fmt.Errorf("it failed; journalctl -u %s ends with: %s", unit, strings.Join(lines, " | "))
 			}
 			return err
 		}

@@ -23,6 +23,7 @@ type fakeMachine struct {
 	t        *testing.T
 	commands []string
 	failing  map[string]string // part of a command line, and its output
+	outputs  map[string]string // likewise, for commands that succeed
 	busy     string            // address
 }
 
@@ -31,7 +32,7 @@ func newMachine(t *testing.T) *fakeMachine {
 	proxy.Config.ErrorLog = log.New(io.Discard, "", 0)
 	proxy.StartTLS()
 	t.Cleanup(proxy.Close)
-	m := &fakeMachine{t: t, failing: map[string]string{"is-active": ""}}
+	m := &fakeMachine{t: t, failing: map[string]string{"is-active": ""}, outputs: map[string]string{}}
 	m.Machine = Machine{root: t.TempDir(), https: proxy.Listener.Addr().String(), run: m.record}
 	m.listen = func(address string) (io.Closer, error) {
 		if address == m.busy {
@@ -61,6 +62,11 @@ func (m *fakeMachine) record(_ context.Context, _ []string, command ...string) (
 	for part, out := range m.failing {
 		if strings.Contains(line, part) {
 			return out, errors.New("exit status 1")
+		}
+	}
+	for part, out := range m.outputs {
+		if strings.Contains(line, part) {
+			return out, nil
 		}
 	}
 	if strings.Contains(line, "svid issue") {
@@ -124,23 +130,24 @@ func TestRepeatKeepsSettingsAndEdits(t *testing.T) {
 		t.Errorf("warnings without a change: %q", p.Warnings)
 	}
 	m.wantRestarts()
-	m.wantFile(proxyEnv, "--domain example.com")
+	m.wantFile(sitesFile, "\nexample.com\n")
 
-	r := site()
+	r := site("example.com", "www.example.com")
 	r.Health = "/up"
-	if p := m.setup(r, ""); !strings.Contains(strings.Join(p.Warnings, ""), "web.env.new") {
+	m.put(proxyEnv, "PROXY_ARGS=--service web --metrics-listen :9100\n")
+	if p := m.setup(r, ""); len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], "running versions") {
 		t.Errorf("warnings: %q", p.Warnings)
 	}
-	m.wantFile("/etc/dona/web.env", "SECRET=1")
-	m.wantFile("/etc/dona/web.env.new", "--health /up --health-host example.com")
-	if err := os.Remove(m.path("/etc/dona/web.env.new")); err != nil {
-		t.Fatal(err)
-	}
-	if p := m.setup(r, ""); len(p.Warnings) > 0 {
-		t.Errorf("warnings after the merge: %q", p.Warnings)
-	}
-	m.put(proxyEnv, "PROXY_ARGS=--domain example.com\n")
-	m.setup(site("other.test"), "does not have that domain")
+	m.wantRestarts()
+	m.wantText("/etc/dona/web.env", "SECRET=1\n")
+	m.wantText(proxyEnv, "PROXY_ARGS=--service web --metrics-listen :9100\n")
+	m.wantFile(webFlags, "--health /up --health-host example.com")
+	m.wantFile(sitesFile, "\nwww.example.com\n")
+
+	m.put("/etc/dona/web.env", "RUN_ARGS=--health=/mine\nCOMMAND=mine\n")
+	r.Command = []string{"serve"}
+	m.setup(r, "").wantWarnings(t, "running versions", "COMMAND in /etc/dona/web.env overrides", "--health /up does not apply, because RUN_ARGS")
+	m.setup(site(), "").wantWarnings(t)
 }
 
 func TestInterruptedRunStillRestarts(t *testing.T) {
@@ -174,7 +181,7 @@ func TestDomainOfAnotherMachine(t *testing.T) {
 	m.failing["journalctl"] = `msg="cannot obtain a certificate" domain=other.test error=unauthorized`
 	m.setup(site("other.test"), "(unauthorized): other.test resolves to 203.0.113.7")
 	m.setup(site("other.test"), "no certificate")
-	m.wantRestarts(proxyUnit)
+	m.wantRestarts()
 	m.setup(site("example.com"), "")
 }
 
@@ -215,9 +222,9 @@ func TestAdvertiseAndJoin(t *testing.T) {
 		t.Errorf("the token is in a command line:\n%s", all)
 	}
 	second.wantFile("/etc/dona/web.env", "DONA_HOST=10.0.0.1:7600")
-	second.wantFile("/etc/dona/web.env", "--health-host example.com")
+	second.wantFile(webFlags, "--health-host example.com")
 	second.wantFile("/etc/dona/web.env", "FORWARDED_ALLOW_IPS=10.0.0.1")
-	second.wantFile("/etc/dona/web.env", `COMMAND="serve 'a \$b'"`)
+	second.wantFile(webFlags, `"COMMAND=serve 'a $b'"`)
 	second.setup(site("example.com"), "run this command there")
 }
 
@@ -228,6 +235,7 @@ func TestInvalidSettings(t *testing.T) {
 		"--advertise":       {{Advertise: "127.0.0.1"}, {Advertise: "10.0.0.1:7600"}, {Advertise: "web-1"}},
 		"--health":          {{Health: "up"}},
 		"--acme-url":        {{ACMEURL: "ca.example.com"}},
+		"--trusted-proxy":   {{TrustedProxies: []string{"cdn.example.com"}}},
 		"--acme-email":      {{ACMEEmail: "ops"}},
 		"control character": {{Command: []string{"a\nB=1"}}},
 	} {

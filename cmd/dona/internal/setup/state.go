@@ -13,9 +13,10 @@ const stateFile = "/etc/dona/setup.json"
 
 // state is what one run leaves for the next.
 type state struct {
-	Settings Settings          `json:"settings"`
-	Files    map[string]string `json:"files,omitempty"`   // SHA-256 of each file as it was generated
-	Restart  map[string]bool   `json:"restart,omitempty"` // units that may run with older settings
+	sites
+	Files     map[string]string `json:"files,omitempty"`     // SHA-256 of each file as it was generated
+	Restart   map[string]bool   `json:"restart,omitempty"`   // units that may run with older settings
+	Inherited map[string]bool   `json:"inherited,omitempty"` // users' files that may have values which version 0.4.0 generated
 }
 
 func loadState(m *Machine) (*state, error) {
@@ -29,6 +30,9 @@ func loadState(m *Machine) (*state, error) {
 	}
 	if s.Files == nil {
 		s.Files = map[string]string{}
+	}
+	if s.Inherited == nil {
+		s.Inherited = map[string]bool{}
 	}
 	if s.Restart == nil {
 		s.Restart = map[string]bool{}
@@ -56,6 +60,14 @@ type file struct {
 	name, text string
 	mode       fs.FileMode
 	unit       string // to restart after a change; optional
+	overwrite  bool   // the user has another file for these settings, so edits are not kept
+}
+
+func describeUpdate(name, unit string) string {
+	if unit == "" {
+		return "update " + name
+	}
+	return "update " + name + ", which restarts " + unit
 }
 
 func digest(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
@@ -70,14 +82,12 @@ func (p *Plan) planFiles(files []file) error {
 			return err
 		case current == f.text:
 			p.state.Files[f.name] = digest(f.text)
+		case missing && f.unit != "" && p.saved.First.Service != "":
+			p.add("write "+f.name+", which restarts "+f.unit, func(context.Context) error { return p.writeFile(f) })
 		case missing:
 			p.add("write "+f.name, func(context.Context) error { return p.writeFile(f) })
-		case digest(current) == generated:
-			description := "update " + f.name
-			if f.unit != "" {
-				description += ", which restarts " + f.unit
-			}
-			p.add(description, func(context.Context) error { return p.writeFile(f) })
+		case f.overwrite, digest(current) == generated:
+			p.add(describeUpdate(f.name, f.unit), func(context.Context) error { return p.writeFile(f) })
 		case digest(f.text) != generated || p.machine.exists(f.name+".new"):
 			p.warnf("%s has your edits, so the new settings do not apply; merge %[1]s.new into it, delete that file, and restart the unit", f.name)
 			p.add("keep "+f.name+", and write "+f.name+".new", func(context.Context) error { return p.writeAs(f, f.name+".new") })

@@ -4,6 +4,7 @@
 package sharedenv
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -12,13 +13,17 @@ import (
 )
 
 // Warning returns advice if this machine runs another version of the service that started before
-// the shared file last changed. Otherwise it returns "".
+// a shared file last changed. Otherwise it returns "".
 func Warning(service, rolledBack string) string {
 	return warning(os.DirFS("/"), service, rolledBack)
 }
 
 func warning(root fs.FS, service, rolledBack string) string {
-	shared := "etc/dona/" + service + ".env"
+	generated := "etc/systemd/system/" + service + "@.service.d/05-setup-flags.conf" // by dona setup
+	return cmp.Or(warningAbout(root, "etc/dona/"+service+".env", service, rolledBack), warningAbout(root, generated, service, rolledBack))
+}
+
+func warningAbout(root fs.FS, shared, service, rolledBack string) string {
 	file, err := fs.Stat(root, shared)
 	if err != nil {
 		return ""

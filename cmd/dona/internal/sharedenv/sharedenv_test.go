@@ -17,6 +17,7 @@ func TestWarning(t *testing.T) {
 		"only the rolled-back version":  {map[string]int64{"run/web@v2": 1, "etc/dona/web.env": 2}, ""},
 		"the version's own file":        {map[string]int64{"etc/dona/web.env": 1, "run/web@v1": 2, "etc/dona/web@v2.env": 3}, ""},
 		"another service":               {map[string]int64{"run/web-api@v1": 1, "etc/dona/web.env": 2}, ""},
+		"changed by dona setup":         {map[string]int64{"run/web@v1": 1, "etc/systemd/system/web@.service.d/05-setup-flags.conf": 2}, "flags.conf changed after"},
 		"no shared file":                {map[string]int64{"run/web@v1": 1}, ""},
 	} {
 		root := fstest.MapFS{}

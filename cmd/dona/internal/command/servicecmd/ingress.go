@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
@@ -56,6 +57,9 @@ over a wildcard; after that the longest prefix wins. Prefixes match whole path s
 				request := &donav1.SetIngressRequest{Service: rule.Service, Host: host, PathPrefix: prefix, AllowedRegions: regions}
 				if _, err := cliapp.Call(c, "ingress of "+rule.Service, c.Control.SetIngress, request); err != nil {
 					return err
+				}
+				if warning := setup.IgnoredRule(rule); warning != "" {
+					a.Warnf("%s", warning)
 				}
 				return a.Print(rule, func() []string { return a.Style().Ingresses([]*donav1.Ingress{rule}) })
 			})

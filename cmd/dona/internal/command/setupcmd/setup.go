@@ -32,17 +32,20 @@ func Command(a *cliapp.App) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "setup SERVICE [flags] [-- COMMAND...]",
-		Short: "Prepare this machine to serve a website with HTTPS and canary releases",
+		Short: "Prepare this machine to serve websites with HTTPS and canary releases",
 		Long: `Prepare a systemd machine that has the dodona package: a host with mTLS, a proxy with
 automatic HTTPS, and the user, identity and unit of the application. Run it as root.
 
 COMMAND (default ./start) runs in /srv/SERVICE/VARIANT. Its port is in $PORT, and replaces
 {port} in the arguments. With --domain, you accept the terms of service of the CA.
 
-You can repeat the command. It remembers its settings, and keeps files that you have edited.`,
+You can repeat the command, which remembers its settings. Your own settings in /etc/dona
+override them. With another SERVICE and --domain, it adds a site behind the same proxy.`,
 		Example: `  dona setup web --domain example.com --health /up -- gunicorn --threads 8 -b '0.0.0.0:{port}' app:app
   dona setup web --advertise 10.0.0.1 --invite
-  dona setup web --join INVITATION --start v2`,
+  dona setup web --join INVITATION --start v2
+  dona setup blog --domain blog.example.com -- ./serve
+  dona setup blog --remove`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if dash := cmd.ArgsLenAtDash(); dash >= 0 {
 				args = args[:dash]
@@ -63,10 +66,13 @@ You can repeat the command. It remembers its settings, and keeps files that you 
 	f.StringVar(&o.Health, "health", "", "path of the application that must return 2xx or 3xx (default: TCP connect)")
 	f.StringVar(&o.ACMEURL, "acme-url", "", "ACME directory of the CA (default: Let's Encrypt)")
 	f.StringVar(&o.ACMEEmail, "acme-email", "", "contact address for the CA")
+	f.BoolVar(&o.AccessLog, "access-log", false, "log every request to the journal of dona-proxy")
+	f.StringSliceVar(&o.TrustedProxies, "trusted-proxy", nil, "IP addresses or CIDR ranges of a CDN or load balancer whose X-Forwarded-* headers are kept, or none")
 	f.StringVar(&o.Advertise, "advertise", "", "IP address or DNS name at which other machines reach this one; makes the host listen on all addresses")
 	f.BoolVar(&o.Invite, "invite", false, "print the command that joins one more machine")
 	f.StringVar(&o.join, "join", "", "invitation from the first machine, or - to read it from stdin")
 	f.StringVar(&o.Start, "start", "", "also start this variant, which must be in /srv/SERVICE/VARIANT")
+	f.BoolVar(&o.Remove, "remove", false, "stop the site and remove its units; its files, data and user are kept")
 	f.BoolVar(&o.dryRun, "dry-run", false, "print the plan and change nothing")
 	return cmd
 }
@@ -82,7 +88,10 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 	if err != nil {
 		return err
 	}
-	o.Advertise = strings.ToLower(o.Advertise)
+	o.Advertise, o.SetsAccessLog = strings.ToLower(o.Advertise), flags.Changed("access-log")
+	for i, text := range o.TrustedProxies {
+		o.TrustedProxies[i] = strings.TrimSpace(text)
+	}
 	for i, domain := range o.Domains {
 		if o.Domains[i], err = autotls.Domain(domain); err != nil {
 			return fmt.Errorf("--domain %w", err)
@@ -141,6 +150,9 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			return cliapp.Failf("SETUP", "%s: %s", step.Description, cliapp.OneLine(err))
 		}
 	}
+	if o.Remove {
+		return a.PrintResult(r, fmt.Sprintf(removedText, o.Service))
+	}
 	if !o.Invite {
 		return a.PrintResult(r, nextSteps(plan.Settings))
 	}
@@ -157,6 +169,10 @@ this within an hour. The invitation is secret, and works once.
   dona setup %[1]s --start VERSION --join %[2]s
 
 If you have edited /etc/dona/%[1]s.env, omit --start, and repeat those edits there first.`
+
+const removedText = `
+%[1]s is removed from this machine. Its user, /srv/%[1]s, /var/lib/%[1]s and /etc/dona/%[1]s.env are kept.
+To serve it again, run dona setup %[1]s, and start its last version.`
 
 const releaseText = `
 This machine is ready to serve %[2]s.
@@ -182,8 +198,11 @@ func nextSteps(s setup.Settings) string {
 		return fmt.Sprintf(releaseText, s.Service, s.Service+" through "+s.Remote)
 	}
 	site, address := "http://"+s.Listen, cmp.Or(s.Advertise, "ADDRESS")
-	if len(s.Domains) > 0 {
+	switch {
+	case s.Listen == "":
 		site = "https://" + s.Domains[0]
+	case len(s.Domains) > 0:
+		site = s.Domains[0] + " on " + site
 	}
 	return fmt.Sprintf(releaseText, s.Service, site) + fmt.Sprintf(hostText, s.Service, address, net.JoinHostPort(address, setup.APIPort))
 }

@@ -23,7 +23,7 @@ ip address add 10.0.0.1/32 dev lo
 for dir in /etc /run /srv /usr/lib/systemd /usr/sbin /var/cache /var/lib; do mount -t tmpfs none $dir; done
 mkdir -p /etc/{dona,ssl/certs} /run/{logs,systemd/system,units} /usr/lib/systemd/system
 mount --bind logs /run/logs
-echo "127.0.0.1 localhost shop.test" >/etc/hosts
+echo "127.0.0.1 localhost shop.test www.shop.test blog.test" >/etc/hosts
 export PATH=/usr/sbin:$PATH
 
 # The namespace has one user, who stands for all.
@@ -47,13 +47,19 @@ release() {
   systemctl start "web@$1.service"
 }
 
-# expect_site TEXT waits for that response, and requires the certificate of the first one.
-expect_site() {
-  local deadline=$((SECONDS + 90)) body certificate
-  until body=$(curl -sS --noproxy '*' --cacert roots.pem https://shop.test 2>&1) && [ "$body" = "$1" ]; do
-    ((SECONDS < deadline)) || fail "the site responds with '$body', want '$1'"
+# expect_response DOMAIN TEXT waits for that response.
+expect_response() {
+  local deadline=$((SECONDS + 90)) body
+  until body=$(curl -sS --noproxy '*' --cacert roots.pem "https://$1" 2>&1) && [ "$body" = "$2" ]; do
+    ((SECONDS < deadline)) || fail "$1 responds with '$body', want '$2'"
     sleep 0.2
   done
+}
+
+# expect_site TEXT is that for the first site, and requires the certificate of its first response.
+expect_site() {
+  local certificate
+  expect_response shop.test "$1"
   certificate=$(openssl s_client -connect shop.test:443 </dev/null 2>/dev/null | openssl x509 -noout -fingerprint)
   [ "$certificate" = "${first_certificate:=$certificate}" ] || fail "the certificate has changed"
 }
@@ -72,9 +78,12 @@ install_package released
 dona setup web --domain shop.test --acme-url https://127.0.0.1:14000/dir --health /up --advertise 10.0.0.1 --invite --json -- ./serve >setup.json
 invitation=$(grep -o 'donajoin_[^"]*' setup.json)
 echo GREETING=hello >>/etc/dona/web.env
+sed -i 's/--sticky/& --metrics-listen 127.0.0.1:9100/' /etc/dona/dona-proxy.env
+systemctl restart dona-proxy.service
 release v1
 expect_site "v1 hello"
-kill $pebble # so that only the stored certificate can work
+cat /etc/dona/*.env >edited.env
+kill -STOP $pebble # so that only the stored certificate can work
 
 echo "== Restart with the current programs"
 install_package current
@@ -87,12 +96,24 @@ dona store check
 echo "== Repeat the setup without flags"
 dona setup web
 expect_site "v1 hello"
-grep -qx GREETING=hello /etc/dona/web.env || fail "the edit of web.env is lost"
-kept=$(find /etc -name '*.new' ! -name web.env.new)
+cat /etc/dona/*.env | diff edited.env - || fail "the edited files have changed"
+kept=$(find /etc -name '*.new')
 [ -z "$kept" ] || fail "files of the release count as edited: $kept"
 for setting in shop.test 127.0.0.1:14000/dir /up 10.0.0.1 ./serve; do
   grep -qF "$setting\"" /etc/dona/setup.json || fail "the setting $setting is lost"
 done
+
+echo "== Add a site and a domain, and change the command"
+kill -CONT $pebble
+proxy=$(cat /run/units/dona-proxy.service)
+mkdir -p /srv/blog/v1
+dona setup blog --domain blog.test --start v1 -- "$work/current/bin/site" -variant blog
+dona setup web --domain shop.test --domain www.shop.test -- ./serve now
+expect_response blog.test blog
+expect_response www.shop.test "v1 hello"
+[ "$proxy" = "$(cat /run/units/dona-proxy.service)" ] || fail "the proxy has restarted"
+curl -fsS --noproxy '*' http://127.0.0.1:9100/metrics | grep 'domain="blog.test"'
+! grep COMMAND /etc/dona/web.env || fail "the old command overrides the new one"
 
 echo "== Release another version"
 release v2
@@ -104,4 +125,4 @@ unshare --mount bash -ec '
   for dir in /etc/dona /etc/systemd/system /var/lib; do mount -t tmpfs none $dir; done
   dona setup web --join "$0"
   grep -F "10.0.0.1:7600" /etc/dona/web.env
-  grep -F "./serve" /etc/dona/web.env' "$invitation"
+  grep -rF "./serve" /etc/systemd/system/web@.service.d' "$invitation"
