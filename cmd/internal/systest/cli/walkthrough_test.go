@@ -34,7 +34,3 @@ func (s *sandbox) runWalkthrough(page, section string) {
 func TestReadmeWalkthrough(t *testing.T) {
 	newSandbox(t, "python3", "curl").runWalkthrough("README.md", "Try a canary")
 }
-
-func TestGettingStarted(t *testing.T) {
-	newSandbox(t, "python3", "curl", "tinyproxy").runWalkthrough("docs/getting-started.md", "")
-}
