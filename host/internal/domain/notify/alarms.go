@@ -29,12 +29,15 @@ const (
 var (
 	// alarmSubject finds what an alarm is about, which its text names first.
 	alarmSubject = regexp.MustCompile(`^(?:checks of )?(service|snapshot of|pool|upstream|routing|receiver|host) ([\w.-]+)`)
+	// certificateSubject is all that stays the same in such an alarm. A CA's reason names its tokens.
+	certificateSubject = regexp.MustCompile(`^service \S+: the certificate of \S+`)
 	// quantity matches counts, sizes, times and addresses, which change while an alarm lasts.
 	quantity = regexp.MustCompile(`[ (\[]\d\S*`)
 )
 
 func fingerprint(source, text string) string {
-	sum := sha256.Sum256([]byte(source + "\n" + alarmSubject.FindString(text) + "\n" + quantity.ReplaceAllString(text, "")))
+	identity := cmp.Or(certificateSubject.FindString(text), quantity.ReplaceAllString(text, ""))
+	sum := sha256.Sum256([]byte(source + "\n" + alarmSubject.FindString(text) + "\n" + identity))
 	return fmt.Sprintf("%x", sum[:8])
 }
 

@@ -198,6 +198,13 @@ func TestAlarmIsAnnouncedOncePerCluster(t *testing.T) {
 	if fingerprint("rollout", "service 1a: stuck") == fingerprint("rollout", "service 2b: stuck") {
 		t.Error("the alarms of two services were merged")
 	}
+	certificate := func(text string) string { return fingerprint("certificate", "service web: the certificate of "+text) }
+	if certificate("1a.test is missing: token abc") != certificate("1a.test is missing: token xyz") {
+		t.Error("each failed order resolves the alarm of the previous one")
+	}
+	if certificate("1a.test is missing") == certificate("2b.test is missing") {
+		t.Error("the alarms of two certificates were merged")
+	}
 }
 
 func TestSlackMarkupStaysText(t *testing.T) {
