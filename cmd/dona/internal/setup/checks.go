@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -11,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/crypto/acme"
 
 	"github.com/dodona-project/dodona/internal/backoff"
 )
@@ -29,6 +32,12 @@ func (p *Plan) preflight(ctx context.Context, r Request) error {
 	}
 	if command := strings.Join(s.Command, " "); (r.Invite || r.Join != nil) && (strings.Contains(command, "127.0.0.1") || strings.Contains(command, "localhost")) {
 		p.warnf("the command seems to listen on loopback, which the proxy cannot reach on an added machine; pass another command with --join")
+	}
+	if len(r.Command) == 1 && strings.Contains(r.Command[0], " ") {
+		p.warnf("the command is one word with spaces, and no shell splits it; remove the quotes around it")
+	}
+	if slices.ContainsFunc(r.TrustedProxies, func(text string) bool { return strings.HasSuffix(text, "/0") }) {
+		p.warnf("--trusted-proxy includes every address, so a visitor can claim any address as its own")
 	}
 	if s.Joined() {
 		return nil
@@ -125,12 +134,15 @@ func (p *Plan) checkCertificate(ctx context.Context, domain string) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	advice := "check that the CA can reach ports 80 and 443"
+	err = fmt.Errorf("the proxy has no certificate (%w)", err)
 	addresses, _ := m.lookup(ctx, domain) // only for the advice
 	if foreign := slices.DeleteFunc(addresses, isLocal); len(foreign) > 0 {
-		advice = fmt.Sprintf("%s resolves to %s, which is not an address of this machine; correct --domain or its DNS records, or forward ports 80 and 443 here", domain, strings.Join(foreign, " and "))
+		err = fmt.Errorf("%w: %s resolves to %s, which is not an address of this machine; correct --domain or its DNS records, or forward ports 80 and 443 here", err, domain, strings.Join(foreign, " and "))
 	}
-	return fmt.Errorf("the proxy has no certificate (%w): %s", err, advice)
+	if old := p.saved.First; len(p.saved.serving()) > 0 && old.ACMEURL != p.next.First.ACMEURL {
+		err = fmt.Errorf("%w; to serve the previous certificates again, pass --acme-url %s", err, cmp.Or(old.ACMEURL, acme.LetsEncryptURL))
+	}
+	return err
 }
 
 // awaitCertificate returns early if the proxy logs that an order has failed. A failed validation

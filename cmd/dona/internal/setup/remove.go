@@ -13,11 +13,11 @@ import (
 func (p *Plan) planRemoval() error {
 	m, service := p.machine, p.Settings.Service
 	if !p.Settings.Joined() {
-		if err := p.planProxyFiles(); err != nil {
+		if err := p.planProxyFiles(p.next); err != nil {
 			return err
 		}
 	}
-	p.planSave()
+	p.planSave(p.next)
 	if !p.Settings.Joined() {
 		p.planStart(proxyUnit)
 		p.add("abort any rollout of "+service, func(ctx context.Context) error {

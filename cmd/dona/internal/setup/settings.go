@@ -116,8 +116,9 @@ func (s Settings) validate() error {
 	for _, text := range s.TrustedProxies {
 		_, notAddress := netip.ParseAddr(text)
 		_, notRange := netip.ParsePrefix(text)
-		if notAddress != nil && notRange != nil && text != noProxies {
-			return fmt.Errorf("--trusted-proxy must be an IP address, a CIDR range or %s, got %q", noProxies, text)
+		isNone := text == noProxies && len(s.TrustedProxies) == 1
+		if notAddress != nil && notRange != nil && !isNone {
+			return fmt.Errorf("--trusted-proxy must be an IP address, a CIDR range or only %s, got %q", noProxies, text)
 		}
 	}
 	for _, word := range slices.Concat(s.Command, s.TrustedProxies, []string{s.Health, s.HealthHost, s.ACMEURL, s.ACMEEmail}) {

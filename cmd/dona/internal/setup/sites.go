@@ -53,6 +53,28 @@ func (s sites) with(site Settings) sites {
 	return s
 }
 
+// withFirst makes room for another first site, whose own settings are empty if it is new. With
+// anyName, it gets the names of the removed sites too.
+func (s sites) withFirst(service string, anyName bool) sites {
+	old, first := s.First, s.find(service)
+	if old.Service == "" || old.Service == service {
+		return s
+	}
+	first.ACMEURL, first.ACMEEmail, first.AccessLog = old.ACMEURL, old.ACMEEmail, old.AccessLog
+	first.TrustedProxies, first.Advertise = old.TrustedProxies, old.Advertise
+	others := slices.DeleteFunc(slices.Clone(s.Others), func(site Settings) bool { return site.Service == service })
+	others = append(others, Settings{
+		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
+		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Removed: old.Removed,
+	})
+	for i := range others {
+		if anyName {
+			others[i].Domains = nil
+		}
+	}
+	return sites{First: first, Others: others}
+}
+
 // names returns the proxy's routes. The names of the first site have no service, so that the
 // proxy's own flags decide, as they do for an unknown name.
 func (s sites) names() sitefile.Sites {
@@ -83,8 +105,9 @@ func (r Request) resolve(saved sites) (sites, error) {
 		return saved, errors.New("this machine runs its own host; use --join on the new machine")
 	}
 	next := saved
-	if len(saved.serving()) == 0 && saved.First.Service != r.Service { // the new site takes the place of the first
-		next = sites{First: Settings{Advertise: saved.First.Advertise, ACMEURL: saved.First.ACMEURL, ACMEEmail: saved.First.ACMEEmail}}
+	needsFirstPlace := saved.find(r.Service).Service == "" || r.Listen != ""
+	if len(saved.serving()) == 0 && needsFirstPlace {
+		next = saved.withFirst(r.Service, r.Listen != "")
 	}
 	isFirst := next.First.Service == "" || next.First.Service == r.Service
 	previous := next.find(r.Service)

@@ -119,6 +119,41 @@ func TestNewFirstSiteAfterTheLastIsRemoved(t *testing.T) {
 	m.wantRestarts()
 }
 
+func TestRemovingEverySiteKeepsTheSettings(t *testing.T) {
+	m := newMachine(t)
+	web, blog := site("example.com"), otherSite("blog", "blog.example.com")
+	web.Command, blog.Command, web.TrustedProxies = []string{"./web"}, []string{"./blog"}, []string{"192.0.2.1"}
+	for _, r := range []Request{
+		web, blog, removal("web"), removal("blog"), otherSite("blog"), removal("blog"),
+		otherSite("shop", "shop.example.com"), site(), otherSite("blog"),
+	} {
+		m.setup(r, "")
+	}
+	m.wantFile(webFlags, "COMMAND=./web")
+	m.wantFile(applicationUnit("blog")+flagsDropIn, "COMMAND=./blog")
+	m.wantFile(proxyFlagsFile, "--trusted-proxy 192.0.2.1")
+	m.wantSites("blog.example.com blog\nexample.com web\nshop.example.com\n")
+}
+
+func TestOldDomainStaysUntilTheNewOneWorks(t *testing.T) {
+	m := newMachine(t)
+	r := site("example.com")
+	r.Health = "/up"
+	m.setup(r, "")
+	m.outputs["journalctl"] = `msg="cannot obtain a certificate" domain=other.test error=unauthorized`
+	m.setup(site("other.test"), "no certificate")
+	m.setup(otherSite("blog", "blog.example.com"), "")
+	m.wantSites("blog.example.com blog\nexample.com\nother.test\n")
+
+	m.setup(site("www.example.com"), "").wantWarnings(t, "health checks for the host name www.example.com")
+	m.setup(site(), "")
+	m.wantSites("blog.example.com blog\nwww.example.com\n")
+
+	r = site("other.test")
+	r.ACMEURL = "https://ca.test/directory"
+	m.setup(r, "pass --acme-url https://acme-v02.api.letsencrypt.org/directory")
+}
+
 func TestRejectedAdditionsChangeNothing(t *testing.T) {
 	m := newMachine(t)
 	m.outputs["getent passwd web"] = "web:x:1000:1000::/home/web:/bin/sh" // only the first site may have its user already

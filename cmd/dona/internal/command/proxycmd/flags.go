@@ -243,7 +243,8 @@ func (f *proxyFlags) resolveACME(fs *pflag.FlagSet) (err error) {
 		}
 	}
 	hasSites := f.config.Sites != ""
-	f.automatic = len(f.acme.Domains) > 0 || hasSites && f.acme.Dir != "" && f.cert == ""
+	ordersForSites := hasSites && f.acme.Dir != "" && f.cert == ""
+	f.automatic = len(f.acme.Domains) > 0 || ordersForSites
 	switch automatic := f.automatic; {
 	case automatic && f.cert != "":
 		return cliapp.Usagef("--domain cannot be combined with --tls-cert")

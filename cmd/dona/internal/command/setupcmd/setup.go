@@ -50,6 +50,9 @@ override them. With another SERVICE and --domain, it adds a site behind the same
 			if dash := cmd.ArgsLenAtDash(); dash >= 0 {
 				args = args[:dash]
 			}
+			if len(args) > 1 {
+				return cliapp.Usagef("unexpected argument %q; put -- before the command, and = before the value of --access-log", args[1])
+			}
 			return cliapp.Args("SERVICE")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -172,7 +175,8 @@ If you have edited /etc/dona/%[1]s.env, omit --start, and repeat those edits the
 
 const removedText = `
 %[1]s is removed from this machine. Its user, /srv/%[1]s, /var/lib/%[1]s and /etc/dona/%[1]s.env are kept.
-To serve it again, run dona setup %[1]s, and start its last version.`
+To serve it again, run dona setup %[1]s, and start its last version.
+Once no machine runs it, dona service delete %[1]s deletes its rollouts and flags.`
 
 const releaseText = `
 This machine is ready to serve %[2]s.

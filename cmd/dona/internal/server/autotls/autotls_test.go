@@ -94,3 +94,17 @@ func TestRetryAfter(t *testing.T) {
 		})
 	}
 }
+
+func TestCorruptAccountKey(t *testing.T) {
+	ca := &rejectingCA{status: http.StatusForbidden}
+	ca.run(t, func(t *testing.T, m *Manager) {
+		ca.expectOrders(t, time.Second, 1)
+		if err := m.store.Put(t.Context(), accountKeyName, nil); err != nil {
+			t.Fatal(err)
+		}
+		ca.expectOrders(t, time.Hour, 0)
+		if problem := fmt.Sprint(m.Statuses()[0].Problem); !strings.Contains(problem, accountKeyName+" is corrupt") {
+			t.Errorf("the problem is %q", problem)
+		}
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -45,7 +46,11 @@ func (m *Manager) order(ctx context.Context, name string) (_ *tls.Certificate, r
 	cert, err := client.GetCertificate(&tls.ClientHelloInfo{ServerName: name, CipherSuites: []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256}})
 	ca.mu.Lock()
 	defer ca.mu.Unlock()
-	if err != nil && ca.invalid != "" && strings.Contains(err.Error(), "no viable challenge") {
+	switch {
+	case err == nil:
+	case strings.Contains(err.Error(), "invalid account key"):
+		err = fmt.Errorf("%s is corrupt; restore it, or delete it to create a new account", filepath.Join(string(m.store.dir), accountKeyName))
+	case ca.invalid != "" && strings.Contains(err.Error(), "no viable challenge"):
 		err = fmt.Errorf("%s; check that the DNS records of %s point to this machine, and that ports 443 and 80 are open", ca.invalid, name)
 	}
 	return cert, ca.retryAfter, err
