@@ -23,7 +23,7 @@ type Settings struct {
 	Command    []string `json:"command,omitempty"`
 	Health     string   `json:"health,omitempty"`
 	HealthHost string   `json:"health_host,omitempty"` // the site's first domain, which the application accepts as Host
-	Domains    []string `json:"domains,omitempty"`     // as autotls.Domain returns them
+	Domains    []string `json:"domains,omitempty"`     // as sitefile.Domain returns them
 	Remote     string   `json:"remote,omitempty"`      // the Advertise of the machine that this one joined
 	Rehearse   bool     `json:"rehearse,omitempty"`    // set when a site is first set up
 	Removed    bool     `json:"removed,omitempty"`

@@ -5,10 +5,12 @@ package sitefile
 import (
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
+	"golang.org/x/net/idna"
+
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
@@ -22,6 +24,16 @@ const (
 
 // Sites maps host names to services. An empty service leaves the choice to the proxy's other settings.
 type Sites map[string]string
+
+// Domain validates a name, and returns the form that clients send.
+func Domain(name string) (string, error) {
+	profile := idna.New(idna.MapForLookup(), idna.BidiRule(), idna.VerifyDNSLength(true))
+	ascii, err := profile.ToASCII(strings.TrimSuffix(name, "."))
+	if err != nil || !strings.Contains(ascii, ".") || strings.HasSuffix(ascii, ".") || net.ParseIP(ascii) != nil {
+		return "", fmt.Errorf("must be a DNS name such as example.com, without a scheme, port or wildcard, got %q", name)
+	}
+	return ascii, nil
+}
 
 // Read parses a file. Its errors include the path.
 func Read(path string) (Sites, error) {
@@ -48,7 +60,7 @@ func (s Sites) add(fields []string) error {
 	case len(s) == MaxNames:
 		return fmt.Errorf("the limit is %d names", MaxNames)
 	}
-	name, err := autotls.Domain(fields[0])
+	name, err := Domain(fields[0])
 	if err != nil {
 		return fmt.Errorf("the name %w", err)
 	}

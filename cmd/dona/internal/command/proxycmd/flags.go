@@ -20,6 +20,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/workload"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/proxy"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -238,7 +239,7 @@ func (f *proxyFlags) resolveStatuses() error {
 
 func (f *proxyFlags) resolveACME(fs *pflag.FlagSet) (err error) {
 	for i, name := range f.acme.Domains {
-		if f.acme.Domains[i], err = autotls.Domain(name); err != nil {
+		if f.acme.Domains[i], err = sitefile.Domain(name); err != nil {
 			return cliapp.Usagef("--domain %v", err)
 		}
 	}

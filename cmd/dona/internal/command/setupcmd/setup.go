@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
 )
 
 const maxInvitation = 1 << 20
@@ -96,7 +96,7 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 		o.TrustedProxies[i] = strings.TrimSpace(text)
 	}
 	for i, domain := range o.Domains {
-		if o.Domains[i], err = autotls.Domain(domain); err != nil {
+		if o.Domains[i], err = sitefile.Domain(domain); err != nil {
 			return fmt.Errorf("--domain %w", err)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/http"
 	"net/url"
 	"path/filepath"
@@ -21,7 +20,6 @@ import (
 
 	"golang.org/x/crypto/acme"
 	"golang.org/x/crypto/acme/autocert"
-	"golang.org/x/net/idna"
 )
 
 // handshakeWait is how long a handshake waits for the first order of a certificate.
@@ -29,7 +27,7 @@ const handshakeWait = 5 * time.Second
 
 // Config configures a Manager.
 type Config struct {
-	Domains []string // as returned by Domain
+	Domains []string // as returned by sitefile.Domain
 	Dir     string   // for the account key and the certificates
 	URL     string   // of the CA's directory
 	Email   string   // optional
@@ -46,16 +44,6 @@ type Manager struct {
 	mu      sync.Mutex                         // for changes of the following
 	running context.Context                    // nil before Start
 	domains atomic.Pointer[map[string]*domain] // replaced, never changed
-}
-
-// Domain validates a name, and returns the form that clients send.
-func Domain(name string) (string, error) {
-	profile := idna.New(idna.MapForLookup(), idna.BidiRule(), idna.VerifyDNSLength(true))
-	ascii, err := profile.ToASCII(strings.TrimSuffix(name, "."))
-	if err != nil || !strings.Contains(ascii, ".") || strings.HasSuffix(ascii, ".") || net.ParseIP(ascii) != nil {
-		return "", fmt.Errorf("must be a DNS name such as example.com, without a scheme, port or wildcard, got %q", name)
-	}
-	return ascii, nil
 }
 
 // New prepares the directory. It does not contact the CA.
