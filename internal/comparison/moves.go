@@ -29,7 +29,9 @@ var sessionSymptoms = [...]Symptom{Denied, Redirect}
 func (r Recorder) trackAssignment(call Call) {
 	visitor := call.Sample.GetVisitor()
 	hasNewUnit := call.Sample.GetSource() != 0 // most such clients keep no cookies
-	if visitor == 0 || hasNewUnit || call.Pinned {
+	// An open page cannot move, so its requests would count only for the visitors who stay.
+	cannotMove := call.Pinned || call.Sample.GetOpenPage()
+	if visitor == 0 || hasNewUnit || cannotMove {
 		return
 	}
 	if call.Symptom == Redirect && !strings.HasPrefix(call.Route, "GET ") {

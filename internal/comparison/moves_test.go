@@ -50,6 +50,24 @@ func TestSymptomsThatMovesDoNotCause(t *testing.T) {
 	}
 }
 
+// Every visit begins with a redirect, and the page that is open keeps sending requests.
+func TestOpenPagesDoNotCountAsStaying(t *testing.T) {
+	r := NewRecorder(nil)
+	var wasOnCanary [8]bool
+	for draw := range 20 {
+		for person := range wasOnCanary {
+			poll, first := visit(person, draw, FullShare/2), visit(person, draw, FullShare/2)
+			poll.Sample.OpenPage, poll.Pinned = true, poll.Canary != wasOnCanary[person]
+			first.Symptom, first.Code = Redirect, "302"
+			r.Add([]Call{poll, first}, start)
+			wasOnCanary[person] = first.Canary
+		}
+	}
+	if f := lostSessions(r.Summary(start)); f.concern >= Possible {
+		t.Error(f.describeMoves("v2", "v1"))
+	}
+}
+
 func TestEachAssignmentCountsOnce(t *testing.T) {
 	r := NewRecorder(nil)
 	withoutCookie := visit(2, 0, 5000)

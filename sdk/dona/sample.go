@@ -17,11 +17,12 @@ const fullSampleRate = 64
 // assignment records that the traffic split assigned a request while the hosts want samples. It
 // is zero for flags, failover and last resorts, and outside a rollout and its standby time.
 type assignment struct {
-	client  uint32 // 0 = no unit
-	visitor uint32 // like client, but the same in every draw
-	share   uint16 // the canary's, in basis points; 0 = the request is not being compared
-	pinned  bool   // the request stayed with the variant of its page instead
-	purpose samplePurpose
+	client   uint32 // 0 = no unit
+	visitor  uint32 // like client, but the same in every draw
+	share    uint16 // the canary's, in basis points; 0 = the request is not being compared
+	pinned   bool   // the request stayed with the variant of its page instead
+	openPage bool   // it would have, if that had been another variant
+	purpose  samplePurpose
 }
 
 type samplePurpose uint8
@@ -100,6 +101,6 @@ func (p *Pick) sample(route string) report.Sample {
 func (a assignment) sample(route string) report.Sample {
 	return report.Sample{
 		Selected: true, Share: a.share, Client: a.client, Visitor: a.visitor,
-		Pinned: a.pinned, Trial: a.purpose == forTrial, Route: route,
+		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.purpose == forTrial, Route: route,
 	}
 }

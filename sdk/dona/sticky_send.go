@@ -26,13 +26,16 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity boo
 	}
 	v.next = assigned
 	current := v.tag(assigned.Endpoint.Variant)
-	if v.fromPage && len(v.tags) > 0 && v.tags[0] != current && assigned.Decision.Kind != KindFlagTargeting && v.revisit(req.Context(), h, v.tags[0], false) {
+	openPage := v.fromPage && len(v.tags) > 0
+	leavesPage := openPage && v.tags[0] != current
+	if leavesPage && assigned.Decision.Kind != KindFlagTargeting && v.revisit(req.Context(), h, v.tags[0], false) {
 		assigned.Cancel()
 		// The request still counts for its cohort. Leaving it out would remove the visitors with
 		// open pages from only one side of the comparison.
 		v.next.assigned = assigned.assigned
 		v.next.assigned.pinned = true
 	}
+	v.next.assigned.openPage = openPage
 	resp, err := h.sendObserved(base, req)
 	if err != nil {
 		return nil, err

@@ -8467,6 +8467,7 @@ type CallSample struct {
 	Visitor           uint32                 `protobuf:"fixed32,11,opt,name=visitor,proto3" json:"visitor,omitempty"`                                               // like client, but a hash of VariantWeight.visitor_key, so it is the same in every draw
 	Source            uint32                 `protobuf:"fixed32,12,opt,name=source,proto3" json:"source,omitempty"`                                                 // a hash of visitor_key and the client's address, unless the request brought a unit; 0 = unknown
 	PageWithoutSticky bool                   `protobuf:"varint,13,opt,name=page_without_sticky,json=pageWithoutSticky,proto3" json:"page_without_sticky,omitempty"` // a browser loaded a page through a proxy without sticky sessions
+	OpenPage          bool                   `protobuf:"varint,14,opt,name=open_page,json=openPage,proto3" json:"open_page,omitempty"`                              // a request of an open page, which stays with that page's variant whatever it is assigned
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -8588,6 +8589,13 @@ func (x *CallSample) GetSource() uint32 {
 func (x *CallSample) GetPageWithoutSticky() bool {
 	if x != nil {
 		return x.PageWithoutSticky
+	}
+	return false
+}
+
+func (x *CallSample) GetOpenPage() bool {
+	if x != nil {
+		return x.OpenPage
 	}
 	return false
 }
@@ -9435,7 +9443,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\x8e\x03\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xab\x03\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -9451,7 +9459,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x01(\bR\rgraphqlErrors\x12\x18\n" +
 	"\avisitor\x18\v \x01(\aR\avisitor\x12\x16\n" +
 	"\x06source\x18\f \x01(\aR\x06source\x12.\n" +
-	"\x13page_without_sticky\x18\r \x01(\bR\x11pageWithoutSticky*\x90\x01\n" +
+	"\x13page_without_sticky\x18\r \x01(\bR\x11pageWithoutSticky\x12\x1b\n" +
+	"\topen_page\x18\x0e \x01(\bR\bopenPage*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +

@@ -64,6 +64,11 @@ var flagGroups = map[string][]helpGroup{
 		{"Monitoring and restarts", "metrics-listen access-log takeover-socket shutdown-delay shutdown-timeout"},
 		enrollmentFlags,
 	},
+	"dona setup": {
+		{"Site", "domain health start remove dry-run"},
+		{"Proxy, for all sites", "listen access-log trusted-proxy acme-url acme-email"},
+		{"More machines", "advertise invite join"},
+	},
 	"dona rollout start": {
 		{"Rollout", "canary stable watch supersede retry dry-run run"},
 		stepFlags, gateFlags, thresholdFlags, checkFlags, checkTimingFlags,

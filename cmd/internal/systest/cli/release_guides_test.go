@@ -115,9 +115,7 @@ func TestGuidesTryAnAbortedVersionAgain(t *testing.T) {
 	g.instances["v2"].expectExit(6)
 
 	g.sh("dona apply -f quick.yaml")
-	g.mustPrint(0, "v2 can be released again", "dona rollout lift web v2")
-	g.run("v2")
-	g.mustPrint(0, "PROMOTED", "dona rollout watch web --variant v2")
+	g.follow("rollback.md", "Try the same version again")
 	g.mustPrint(0, "first run: dona rollout rollback web --to v1", "dona rollout watch web --variant v1")
 	g.sh("dona store check")
 }

@@ -19,8 +19,8 @@ type Sample struct {
 
 	Selected bool // false = the call has no sample
 
-	Pinned, Empty, RedirectLoop, ForeignAsset, Trial bool
-	Missing, GraphQLErrors, PageWithoutSticky        bool
+	Pinned, Empty, RedirectLoop, ForeignAsset, Trial    bool
+	Missing, GraphQLErrors, PageWithoutSticky, OpenPage bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -61,5 +61,6 @@ func (s Sample) proto() *donav1.CallSample {
 		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, routename.MaxLen),
 		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
 		Missing: s.Missing, GraphqlErrors: s.GraphQLErrors, Visitor: s.Visitor, Source: s.Source, PageWithoutSticky: s.PageWithoutSticky,
+		OpenPage: s.OpenPage,
 	}
 }

@@ -165,7 +165,7 @@ func sendControl(a *cliapp.App, cmd *cobra.Command, verb string, request *donav1
 	return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 		return cliapp.CallAndPrint(c, fmt.Sprintf("%s %s", verb, request.GetService()), c.Control.ControlRollout, request, func(st *donav1.RolloutStatus) []string {
 			if request.GetAction() == donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE {
-				return []string{describeLift(st, request)}
+				return []string{fmt.Sprintf("%s: the quarantine of %s is lifted", request.GetService(), request.GetVariant())}
 			}
 			if to := request.GetVariant(); to != "" && to != st.GetStableVariant() {
 				return []string{fmt.Sprintf("%s: %s already has all traffic", request.GetService(), to)}
@@ -173,11 +173,4 @@ func sendControl(a *cliapp.App, cmd *cobra.Command, verb string, request *donav1
 			return []string{render.Line(render.Rollout{Status: st})}
 		})
 	})
-}
-
-func describeLift(latest *donav1.RolloutStatus, request *donav1.ControlRolloutRequest) string {
-	if latest.GetState() == donav1.RolloutStatus_STATE_ABORTED && latest.GetCanaryVariant() == request.GetVariant() {
-		return fmt.Sprintf("%s: %s can be released again", request.GetService(), request.GetVariant())
-	}
-	return fmt.Sprintf("%s: the quarantine of %s is lifted", request.GetService(), request.GetVariant())
 }
