@@ -246,6 +246,17 @@ func TestPageWithoutSticky(t *testing.T) {
 	}
 }
 
+func TestRequestsOfOpenPagesAreMarked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		visitor := newSampledSite(t, monitoredCanary(50), true, buildOf("v1"), buildOf("v2")).client("192.0.2.1:1")
+		for _, header := range []string{asPage, fromPage, asPage} {
+			if sample := visitor.get("/", header); sample == nil || sample.OpenPage != (header == fromPage) {
+				t.Errorf("%s has the sample %v", header, sample)
+			}
+		}
+	})
+}
+
 func TestMissingFilesWithStickySessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSampledSite(t, monitoredCanary(0), true, buildOf("v1"), buildOf("v2"))
