@@ -29,7 +29,8 @@ type Sites map[string]string
 func Domain(name string) (string, error) {
 	profile := idna.New(idna.MapForLookup(), idna.BidiRule(), idna.VerifyDNSLength(true))
 	ascii, err := profile.ToASCII(strings.TrimSuffix(name, "."))
-	if err != nil || !strings.Contains(ascii, ".") || strings.HasSuffix(ascii, ".") || net.ParseIP(ascii) != nil {
+	hasParent := strings.Contains(ascii, ".") && !strings.HasSuffix(ascii, ".")
+	if err != nil || !hasParent || net.ParseIP(ascii) != nil {
 		return "", fmt.Errorf("must be a DNS name such as example.com, without a scheme, port or wildcard, got %q", name)
 	}
 	return ascii, nil
