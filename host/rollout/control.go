@@ -62,7 +62,7 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 
 // allowAgain lets a variant that was rolled back or aborted be released again.
 func (c *Controller) allowAgain(tx store.Tx, actor, service, variant, reason string) error {
-	aborted, err := c.variants.Aborted(tx, service, variant)
+	aborted, err := c.variants.RetiredByAbort(tx, service, variant)
 	switch {
 	case err != nil:
 	case aborted:

@@ -200,7 +200,7 @@ type ControlPlaneClient interface {
 	//   - NOT_FOUND: the service does not exist or has no rollout.
 	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
 	//     during a BREACH or without an eligible canary endpoint; the variant is neither
-	//     quarantined nor aborted.
+	//     quarantined nor retired by an abort.
 	//
 	// Durability: durable.
 	//
@@ -864,7 +864,7 @@ type ControlPlaneServer interface {
 	//   - NOT_FOUND: the service does not exist or has no rollout.
 	//   - FAILED_PRECONDITION: the state does not allow the action; a promotion is requested
 	//     during a BREACH or without an eligible canary endpoint; the variant is neither
-	//     quarantined nor aborted.
+	//     quarantined nor retired by an abort.
 	//
 	// Durability: durable.
 	//

@@ -207,8 +207,8 @@ func (m *Manager) Expect(tx store.Tx, service, variant string) error {
 	return m.editVariants(tx, service, func(h history) { h.reset(variant) })
 }
 
-// Aborted reports whether an abort, and no quarantine, keeps a variant from being released.
-func (m *Manager) Aborted(tx store.ReadTx, service, variant string) (bool, error) {
+// RetiredByAbort reports whether an abort, and no quarantine, keeps a variant from being released.
+func (m *Manager) RetiredByAbort(tx store.ReadTx, service, variant string) (bool, error) {
 	if m.Records == nil {
 		return false, nil
 	}
@@ -221,9 +221,11 @@ func (m *Manager) Aborted(tx store.ReadTx, service, variant string) (bool, error
 			return false, nil
 		}
 	}
-	status, err := m.Status(tx, service, variant)
-	hasTraffic := status.GetState() == donav1.VariantStatus_STATE_SERVING
-	return status.GetOutcome() == aborted && !hasTraffic, err
+	h, err := m.Records.VariantHistory(tx, service)
+	return slices.ContainsFunc(h.GetVariants(), func(v *statev1.VariantRecord) bool {
+		stops := v.Stage == retiring || v.Stage == retired
+		return v.Variant == variant && v.Outcome == aborted && stops
+	}), err
 }
 
 // RetryAfterLift queues a variant for another automatic rollout, unless a newer one has been
