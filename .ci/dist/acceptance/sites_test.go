@@ -236,7 +236,7 @@ func (s *server) teamFirst(t *testing.T) {
 	const heading = "Show a version to your team first"
 	s.copyVersion(t, "web", "v4")
 	s.follow(t, heading, 0)
-	s.follow(t, heading, 1)
+	s.follow(t, heading, 1, "v2", "v4")
 	s.fails(t, "dona rollout watch web --variant v4 --exit-on-approval --max-wait 3m", "approv")
 	s.await(t, "/srv/web/v4", "curl", "-fsS", "--cookie", "team=open-sesame", "https://example.org/")
 	for range 100 {
