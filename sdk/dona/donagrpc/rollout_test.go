@@ -145,14 +145,12 @@ func TestFollowsRollback(t *testing.T) {
 }
 
 // repeatCommitted repeats a call whose server died after sending the response
-// headers. gRPC never retries those, whatever the balancer. Nor does it repeat a retry
-// whose connection closed before the request was written.
+// headers. gRPC never retries those, whatever the balancer.
 func repeatCommitted(t *testing.T) grpc.DialOption {
 	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		var header metadata.MD
 		err := invoke(ctx, method, req, reply, cc, append(opts, grpc.Header(&header))...)
-		unsentRetry := status.Convert(err).Message() == "transport is closing"
-		if err == nil || len(header) == 0 && !unsentRetry {
+		if err == nil || len(header) == 0 {
 			return err
 		}
 		t.Logf("repeating a committed call: %v", err)
