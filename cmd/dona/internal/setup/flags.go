@@ -17,15 +17,16 @@ const (
 // A flag is one that setup passes to dona run or dona proxy. A switch has no value.
 type flag struct{ name, value string }
 
-func joinFlags(flags []flag) string {
-	var words []string
+func joinFlags(flags []flag) string { return envflags.Join(flagWords(flags)) }
+
+func flagWords(flags []flag) (words []string) {
 	for _, f := range flags {
 		words = append(words, f.name)
 		if f.value != "" {
 			words = append(words, f.value)
 		}
 	}
-	return envflags.Join(words)
+	return words
 }
 
 func runFlags(site, first Settings) (flags []flag) {

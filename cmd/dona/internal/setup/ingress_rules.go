@@ -31,7 +31,7 @@ func (m *Machine) ignoredRule(s sites, rule *donav1.Ingress) string {
 	}
 	text, err := m.read(proxyEnv)
 	if err != nil { // it is about to be created
-		text = initialProxyEnv(s.First)
+		text = initialProxyEnv(s.First, false)
 	}
 	var defaultService string // empty if the user has made the proxy follow the rules
 	if values := envFile(text).flagValues("PROXY_ARGS", "--service"); len(values) > 0 {

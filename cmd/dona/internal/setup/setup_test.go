@@ -130,6 +130,7 @@ func TestRepeatKeepsSettingsAndEdits(t *testing.T) {
 		t.Errorf("warnings without a change: %q", p.Warnings)
 	}
 	m.wantRestarts()
+	m.wantFile(proxyEnv, "--domain example.com")
 	m.wantFile(sitesFile, "\nexample.com\n")
 
 	r := site("example.com", "www.example.com")
@@ -222,6 +223,8 @@ func TestAdvertiseAndJoin(t *testing.T) {
 		t.Errorf("the token is in a command line:\n%s", all)
 	}
 	second.wantFile("/etc/dona/web.env", "DONA_HOST=10.0.0.1:7600")
+	second.wantFile("/etc/dona/web.env", "--health-host example.com")
+	second.wantFile("/etc/dona/web.env", `COMMAND="serve 'a \$b'"`)
 	second.wantFile(webFlags, "--health-host example.com")
 	second.wantFile("/etc/dona/web.env", "FORWARDED_ALLOW_IPS=10.0.0.1")
 	second.wantFile(webFlags, `"COMMAND=serve 'a $b'"`)

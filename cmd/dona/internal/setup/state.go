@@ -16,7 +16,7 @@ type state struct {
 	sites
 	Files     map[string]string `json:"files,omitempty"`     // SHA-256 of each file as it was generated
 	Restart   map[string]bool   `json:"restart,omitempty"`   // units that may run with older settings
-	Inherited map[string]bool   `json:"inherited,omitempty"` // users' files that may have values which version 0.4.0 generated
+	Inherited map[string]bool   `json:"inherited,omitempty"` // users' files that may have a copy of generated values
 }
 
 func loadState(m *Machine) (*state, error) {

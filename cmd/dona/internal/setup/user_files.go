@@ -11,9 +11,10 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
 )
 
-// Setup creates the files in /etc/dona once, and they then belong to the user. Version 0.4.0 also
-// wrote its flags into them. Such an inherited file stays as it is until one of those values
-// changes, and then loses that value, so that the generated one applies.
+// Setup creates the files in /etc/dona once, and they then belong to the user. Those of a machine's
+// first run start with a copy of the generated values, as in version 0.4.0, because scripts read
+// and edit them there. Such an inherited file stays as it is until one of those values changes,
+// and then loses that value, so that the generated one applies.
 
 const (
 	proxyEnv     = "/etc/dona/dona-proxy.env"
@@ -42,7 +43,7 @@ func (p *Plan) planApplicationEnv() error {
 		name: applicationEnv(site.Service), flags: "RUN_ARGS", defaults: envflags.Run,
 		old: runFlags(old, p.saved.First), next: runFlags(site, p.next.First),
 	}
-	if err := p.openUserFile(f, initialApplicationEnv(site)); err != nil {
+	if err := p.openUserFile(f, initialApplicationEnv(site, p.isFirstRun())); err != nil {
 		return err
 	}
 	if old.Joined() && old.Remote != site.Remote {
@@ -59,12 +60,19 @@ func (p *Plan) planApplicationEnv() error {
 	return nil
 }
 
-func initialApplicationEnv(s Settings) string {
+func (p *Plan) isFirstRun() bool { return p.saved.First.Service == "" }
+
+func initialApplicationEnv(s Settings, withCopy bool) string {
 	text := usersHeader + "DONA_HOST=" + s.hostAddress(grpcPort) + "\n"
 	if net.ParseIP(s.Remote) != nil { // otherwise they see plain HTTP, and a redirect to HTTPS loops
 		text += "# gunicorn and uvicorn trust the X-Forwarded-* headers of this proxy.\n" + forwardedIPs + "=" + s.Remote + "\n"
 	}
-	return text + "# More flags of dona run.\n" + wordsVariable("RUN_ARGS", nil) + "# Add the application's own variables below.\n"
+	var args []string
+	if withCopy {
+		args = flagWords(runFlags(Settings{Health: s.Health, HealthHost: s.HealthHost}, Settings{}))
+		text += wordsVariable("COMMAND", s.Command)
+	}
+	return text + "# More flags of dona run.\n" + wordsVariable("RUN_ARGS", args) + "# Add the application's own variables below.\n"
 }
 
 func (p *Plan) planProxyEnv() error {
@@ -73,7 +81,7 @@ func (p *Plan) planProxyEnv() error {
 		name: proxyEnv, unit: proxyUnit, flags: "PROXY_ARGS", defaults: envflags.Proxy, required: []string{sitesFlag.name, sitesFlag.value},
 		old: proxyFlags(old), next: proxyFlags(first),
 	}
-	if err := p.openUserFile(f, initialProxyEnv(first)); err != nil {
+	if err := p.openUserFile(f, initialProxyEnv(first, p.isFirstRun())); err != nil {
 		return err
 	}
 	for _, domain := range old.Domains {
@@ -88,9 +96,15 @@ func (p *Plan) planProxyEnv() error {
 	return nil
 }
 
-func initialProxyEnv(first Settings) string {
+func initialProxyEnv(first Settings, withCopy bool) string {
 	// During a restart, new connections wait until the old proxy has closed its streams.
 	args := []string{"--service", first.Service, "--sticky", "--no-via", "--max-requests", "10000", "--shutdown-timeout", "5s"}
+	if withCopy {
+		args = append(args, flagWords(proxyFlags(first))...)
+		for _, domain := range first.Domains {
+			args = append(args, "--domain", domain)
+		}
+	}
 	return usersHeader + "DONA_HOST=" + first.hostAddress(grpcPort) + "\nDONA_BOOTSTRAP=" + first.hostAddress(bootstrapPort) +
 		"\nDONA_IDENTITY=" + identityDir(proxyUser) + "\n# Add flags of dona proxy to these, and restart dona-proxy.\n" + wordsVariable("PROXY_ARGS", args)
 }
@@ -98,7 +112,7 @@ func initialProxyEnv(first Settings) string {
 func (p *Plan) openUserFile(f *userFile, initial string) error {
 	text, err := p.machine.read(f.name)
 	if errors.Is(err, fs.ErrNotExist) {
-		f.text = envFile(initial)
+		f.text, f.inherited = envFile(initial), p.isFirstRun()
 		return nil
 	}
 	f.original, f.text = envFile(text), envFile(text)

@@ -60,6 +60,24 @@ func TestInheritedFilesLoseOnlyChangedValues(t *testing.T) {
 	m.wantFile(proxyEnv, `--metrics-listen :9100 --no-via --max-requests 10000 --shutdown-timeout 5s"`)
 }
 
+// Scripts edit these lines after the first run.
+func TestFirstRunWritesTheReleasedLines(t *testing.T) {
+	m := newMachine(t)
+	r := site("example.com", "www.example.com")
+	r.Health, r.Command = "/up", []string{"serve", "a b"}
+	m.setup(r, "").wantWarnings(t)
+	for name, released := range map[string]string{webEnv: releasedApplicationEnv, proxyEnv: releasedProxyEnv} {
+		for line := range strings.Lines(strings.TrimPrefix(released, header)) {
+			m.wantFile(name, line)
+		}
+	}
+	r.Health, r.Command = "/healthz", []string{"other"}
+	m.setup(r, "").wantWarnings(t, "running versions")
+	if text := m.text(webEnv); strings.Contains(text, "/up") || strings.Contains(text, "COMMAND") {
+		t.Errorf("the old values still override the new ones:\n%s", text)
+	}
+}
+
 func TestEditedValuesKeepTheirEffect(t *testing.T) {
 	m := releasedMachine(t, "--health /up", "--health /mine", "serve 'a b'", "mine")
 	before := m.text(webEnv)

@@ -125,4 +125,4 @@ unshare --mount bash -ec '
   for dir in /etc/dona /etc/systemd/system /var/lib; do mount -t tmpfs none $dir; done
   dona setup web --join "$0"
   grep -F "10.0.0.1:7600" /etc/dona/web.env
-  grep -rF "./serve" /etc/systemd/system/web@.service.d' "$invitation"
+  grep -F "./serve" /etc/dona/web.env' "$invitation"
