@@ -129,10 +129,14 @@ func TestFollowsRollback(t *testing.T) {
 	startRollout(t, h, "v2", "v1")
 
 	client := h.Dial(t)
-	api := connect(t, client, donagrpc.Config{ServiceConfig: retries}, repeatCommitted(t))
+	k := &killer{connections: map[string]int{}}
+	api := connect(t, client, donagrpc.Config{ServiceConfig: retries}, append([]grpc.DialOption{repeatCommitted(t)}, k.observe()...)...)
 	c := call(t.Context(), api, 4)
 	ctx, stop := context.WithCancel(t.Context())
-	ended, changes := churn(ctx, t, services, client, running, func(i *instance) { i.die(t) })
+	ended, changes := churn(ctx, t, services, client, running, func(i *instance) {
+		k.kill(t, i)
+		i.die(t)
+	})
 	reaches(t, h, donav1.RolloutStatus_STATE_ROLLED_BACK)
 	settles(t, c, "v1")
 	stop()

@@ -27,6 +27,7 @@ func TestMain(m *testing.M) { donatest.Main(m) }
 type instance struct {
 	grpc_testing.UnimplementedTestServiceServer
 	id, variant string
+	address     string
 	calls       atomic.Int64
 	fail        atomic.Pointer[error]
 
@@ -66,7 +67,7 @@ func start(t testing.TB, c *dona.Client, variant string) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := &instance{id: fmt.Sprintf("%s-%d", variant, instances.Add(1)), variant: variant, server: grpc.NewServer(), served: make(chan struct{})}
+	i := &instance{id: fmt.Sprintf("%s-%d", variant, instances.Add(1)), variant: variant, address: l.Addr().String(), server: grpc.NewServer(), served: make(chan struct{})}
 	grpc_testing.RegisterTestServiceServer(i.server, i)
 	go func() {
 		defer close(i.served)
