@@ -169,7 +169,7 @@ compat-full: api-check tools ## like compat, but also run the last release's sys
 test-dist: dist-quick ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
 	@.ci/install $(DIST_TOOLS)
 	$(GO) -C .ci/dist test -count=1 -vet=off .
-	$(GO) -C .ci/dist test -count=1 -vet=off $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
+	$(GO) -C .ci/dist test -count=1 -vet=off -timeout 25m $(TESTFLAGS) ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-setup
 test-setup: dist-quick ## follow docs/guides/website.md with the deb, systemd and a test CA; requires root on Debian

@@ -98,7 +98,11 @@ var local runner
 func (r runner) with(args ...string) runner { return append(r[:len(r):len(r)], args...) }
 
 func (r runner) try(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	return r.tryWithin(5*time.Minute, args...)
+}
+
+func (r runner) tryWithin(limit time.Duration, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	r = r.with(args...)
 	out, err := exec.CommandContext(ctx, r[0], r[1:]...).CombinedOutput()

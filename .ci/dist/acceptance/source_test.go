@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 )
 
 // TestGoInstall publishes the working tree as a tagged Git repository and installs from it.
@@ -30,10 +31,15 @@ func TestGoInstall(t *testing.T) {
 		cd "$1"; mkdir upper work
 		mount -t overlay overlay -o "lowerdir=$2,upperdir=upper,workdir=work" "$2"
 		shift 2; exec "$@"`, "sh", dir, cache}
-	overlaid.run(t, "env", "GOBIN="+dir+"/bin", "GOPROXY=file://"+cache+"/cache/download", "GONOPROXY="+repository, "GOSUMDB=off",
+	// This compiles every package of the repository again, which takes minutes on a busy machine.
+	// Optimization and debugging information would add to that, and do not affect what is tested.
+	out, err := overlaid.tryWithin(20*time.Minute, "env", "GOBIN="+dir+"/bin", "GOPROXY=file://"+cache+"/cache/download", "GONOPROXY="+repository, "GOSUMDB=off",
 		"GODEBUG=goindex=0", // the build cache would keep the tag's file list from an earlier run
 		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+dir+"/git.insteadOf", "GIT_CONFIG_VALUE_0=https://"+repository,
-		goTool, "install", repository+"/cmd/...@"+tag)
+		goTool, "install", "-gcflags="+repository+"/...=-N -l -dwarf=false", "-ldflags=-w", repository+"/cmd/...@"+tag)
+	if err != nil {
+		t.Fatalf("go install: %v\n%s", err, out)
+	}
 
 	user := isolated.as("65534", "65534", dir+"/bin")
 	user.checkVersions(t, tag, programs...)
