@@ -24,6 +24,7 @@ type refusal struct {
 	why    string // for people; no addresses of proxies and no credentials
 	close  bool   // the connection is of no use any more
 	silent bool   // nobody is there to be answered
+	full   bool   // every eligible proxy is at capacity
 	socks  []byte // for a SOCKS5 client; nil = the reply that matches status
 }
 

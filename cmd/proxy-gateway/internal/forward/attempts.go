@@ -35,9 +35,13 @@ type attempts struct {
 	next     Lease                // reserved for the next attempt
 	last     *refusal             // the response if no further attempt succeeds
 
+	failedAttempt int // the count at the latest failure
+
 	abandoned bool // the client gave up, and the current attempt has been reported
 	unlisted  bool // the proxy that failed last is about to be replaced
 }
+
+const capacityAdvice = "to allow more connections to each, raise --capacity of dona pool serve, or capacityPerProxy of the upstream"
 
 // shortage is why a pick returned no proxy.
 type shortage int
@@ -55,7 +59,9 @@ func (s shortage) final() bool { return s >= stickyLost }
 func (s shortage) refusal() *refusal {
 	switch s {
 	case allFull:
-		return unavailable("all eligible proxies are at capacity")
+		no := unavailable("all eligible proxies are at capacity; " + capacityAdvice)
+		no.full = true
+		return no
 	case stickyLost:
 		return &refusal{status: http.StatusBadGateway, token: "destination_unavailable", why: "this client's sticky proxy is unavailable; the next request will use another proxy"}
 	case allDenied:
@@ -72,7 +78,10 @@ func (c *client) kind() outlier.Kind {
 }
 
 // retry picks the proxy for another attempt. It returns nil if none is allowed or free.
-func (c *client) retry() Lease {
+func (c *client) retry() Lease { return c.pickRetry(true) }
+
+// pickRetry considers the proxies that the request has tried only if mayRepeat is set, and there is no other.
+func (c *client) pickRetry(mayRepeat bool) Lease {
 	if lease := c.next; lease != nil {
 		c.next = nil
 		return lease
@@ -81,6 +90,9 @@ func (c *client) retry() Lease {
 		return nil
 	}
 	lease, why := c.choose(c.routing)
+	if lease == nil && why == noneHealthy && mayRepeat {
+		lease = c.repeatTried()
+	}
 	if lease != nil {
 		c.s.Stats.Retried.Add(1)
 	} else if why == stickyLost {
@@ -151,7 +163,7 @@ func (c *client) connect(lease Lease) *way {
 		w.hurried = c.count <= c.s.Limits.Retries && c.routing.Stickiness.GetMode() != controlplanev1.Stickiness_MODE_STRICT &&
 			c.s.outliers.Distrusts(&c.advice, c.proxyID, c.kind(), c.count)
 		again := true
-		switch err := c.open(w, true); {
+		switch err := c.open(w, !slices.Contains(c.tried, c.proxyID)); {
 		case err != nil:
 			again = c.openFailed(w, err)
 		case c.confirmBinding(w):
@@ -164,7 +176,7 @@ func (c *client) connect(lease Lease) *way {
 			break
 		}
 		if w.hurried && c.last.status == http.StatusGatewayTimeout {
-			if c.next = c.retry(); c.next == nil { // no other proxy is free, so this one gets its full time
+			if c.next = c.pickRetry(false); c.next == nil { // no other proxy is free, so this one gets its full time
 				c.next, _ = c.s.Routes.PickProxy(c.routing, c.proxyID)
 				c.advice = outlier.Advice{}
 			}
@@ -241,6 +253,7 @@ func (c *client) fail(w *way, cause outlier.Cause, stage controlplanev1.Outcome_
 	o := c.outcome(w, stage, class, status)
 	w.lease.Observe(o.Latency, false)
 	c.tried, c.unlisted = append(c.tried, o.ProxyID), w.lease.Unlisted()
+	c.failedAttempt = c.count
 	c.failures = append(c.failures, outlier.Failure{Outcome: o, Cause: cause, Target: c.evidenceTarget(w), Version: w.at.version})
 }
 

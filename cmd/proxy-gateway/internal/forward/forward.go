@@ -149,6 +149,8 @@ type Server struct {
 
 	serverFirst [1 << 16]atomic.Bool // by target port: its clients wait for the server to speak
 
+	capacityLogged sync.Once
+
 	handoff chan *client // to a spare goroutine
 	spare   atomic.Int32
 

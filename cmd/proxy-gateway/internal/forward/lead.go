@@ -114,6 +114,11 @@ func (c *client) lead() (w *way, no *refusal) {
 	case no == nil:
 		w, no = c.fallBack(&c.query, c.routing)
 	}
+	if no != nil && no.full {
+		c.s.capacityLogged.Do(func() {
+			c.s.Log.Warn("request rejected because all proxies are at capacity; "+capacityAdvice, "routing", c.routing.Name)
+		})
+	}
 	if no != nil {
 		c.settle(nil)
 	}
