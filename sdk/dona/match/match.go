@@ -139,10 +139,25 @@ func (m *Matcher) addAll(values []string, most int, left *int) *Error {
 			wrong = m.add(v, left)
 		}
 		if wrong != "" {
-			return &Error{fmt.Sprintf("values[%d]", i), wrong}
+			return &Error{fmt.Sprintf("values[%d]", i), wrong + m.commaAdvice(values, i)}
 		}
 	}
 	return nil
+}
+
+// commaAdvice explains an invalid number that is probably a group of digits, as in 10,000.
+func (m *Matcher) commaAdvice(values []string, invalid int) string {
+	const maxGroups = 6
+	v := values[invalid]
+	isGroup := invalid > 0 && len(v) <= 3 && strings.HasPrefix(v, "0")
+	if !isGroup || len(m.numbers) == 0 || len(values) > maxGroups {
+		return ""
+	}
+	separator := ""
+	if len(values) == 2 && len(v) < 3 {
+		separator = "."
+	}
+	return fmt.Sprintf("; a comma separates bounds, so write one bound, such as %.40s", strings.Join(values, separator))
 }
 
 func membership(op donav1.Condition_Operator) bool {

@@ -24,6 +24,9 @@ var (
 	idAttribute  = regexp.MustCompile(`^@unit$|(^|[._-])id$|I[Dd]$`)
 	listFile     = regexp.MustCompile(`(?i)\.(csv|tsv|txt)$`)
 
+	// versionAttribute does not match counters such as versionCode.
+	versionAttribute = regexp.MustCompile(`(?i:(^|[._-])ver(sion)?)$|Version$`)
+
 	networkAttribute = regexp.MustCompile(`(?i)net|cidr|prefix|range`)
 )
 
@@ -34,6 +37,9 @@ func notationWarning(c *donav1.Condition) string {
 	}
 	if len(c.Values) > 1 && orderingOperator.MatchString(c.Operator.String()) {
 		return boundsWarning(c)
+	}
+	if relation, numeric := strings.CutPrefix(c.Operator.String(), "OPERATOR_NUM_"); numeric && versionAttribute.MatchString(c.GetAttribute()) {
+		return fmt.Sprintf("compares %.60s as a number, so 2.9 is above 2.10, and 2.10.1 never matches; for versions, write semver_%s", c.GetAttribute(), strings.ToLower(relation))
 	}
 	if id := formattedIDExample(c); id != "" {
 		return fmt.Sprintf("has IDs that look formatted by a spreadsheet, such as %.40q, and differ from the plain IDs; export the column as text", id)

@@ -87,6 +87,8 @@ func (s shadowing) covers(wide, narrow *donav1.TargetingRule) bool {
 
 func (s shadowing) implies(narrow, wide *donav1.Condition) bool {
 	switch {
+	case isStricterBound(narrow, wide):
+		return true
 	case narrow.GetAttribute() != wide.GetAttribute() || narrow.GetOperator() != wide.GetOperator():
 		return false
 	case narrow.GetNegate() || wide.GetNegate() || wide.GetOperator() == donav1.Condition_OPERATOR_NOT_IN:

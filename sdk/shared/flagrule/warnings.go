@@ -1,6 +1,7 @@
 package flagrule
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,7 +41,7 @@ func Warnings(f *donav1.FlagRule) (warnings []string) {
 	if hasFourPartVersion(f) {
 		warnings = append(warnings, name+" has a version of four numbers, so SDKs before 0.3.0 treat it as invalid; write three numbers if you have such clients")
 	}
-	if text := switchWarning(f); text != "" {
+	if text := cmp.Or(switchWarning(f), audienceWarning(f)); text != "" {
 		warnings = append(warnings, name+" "+text)
 	}
 	for _, text := range slices.Concat(shadowedRules(f), misreadRules(f), mistypedNames(f)) {
@@ -70,6 +71,24 @@ func switchWarning(f *donav1.FlagRule) string {
 		return "serves true even when it is disabled; for a working kill switch, set the default to false and serve true to 100%"
 	case len(results) > 0:
 		return "serves false even when it is enabled; serve true in a rule or to a percentage"
+	}
+	return ""
+}
+
+// audienceWarning reports a flag whose rules serve what all other requests get anyway, or returns "".
+func audienceWarning(f *donav1.FlagRule) string {
+	const format = "serves %.60s to everyone, not only to those that its rules match; to limit it to them, %s"
+	rules := f.GetTargeting()
+	results := Selects(&donav1.FlagRule{Targeting: rules})
+	if len(results) != 1 {
+		return ""
+	}
+	if f.RolloutPercent == 100 && f.RolloutVariant == results[0] {
+		return fmt.Sprintf(format, results[0], "set --percent 0, or else remove the rules")
+	}
+	last := &donav1.TargetingRule{Conditions: Conditions(rules[len(rules)-1])}
+	if len(rules) > 1 && (shadowing{}).covers(last, new(donav1.TargetingRule)) {
+		return fmt.Sprintf(format, results[0], "remove the last rule")
 	}
 	return ""
 }

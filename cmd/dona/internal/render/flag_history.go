@@ -3,6 +3,7 @@ package render
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -12,6 +13,21 @@ import (
 
 // maxContextLine limits an unchanged line of a definition, which may be a long list.
 const maxContextLine = 200
+
+var valueList = regexp.MustCompile(`[^\s,'"]+(,[^\s,'"]+)+`)
+
+// abridgeLists shortens the long lists in a definition. A host does so only for very large ones.
+func abridgeLists(definition string) string {
+	return valueList.ReplaceAllStringFunc(definition, func(list string) string {
+		const attribute = "list"
+		c := &donav1.Condition{Subject: &donav1.Condition_Attribute{Attribute: attribute}, Operator: donav1.Condition_OPERATOR_IN, Values: strings.Split(list, ",")}
+		if !flagrule.IsLong(c) {
+			return list
+		}
+		short := flagrule.Abridge(&donav1.FlagRule{Prerequisites: []*donav1.Condition{c}})
+		return strings.TrimPrefix(flagrule.FormatConditions(short.Prerequisites...), attribute+" in ")
+	})
+}
 
 // FlagChanges shows each change of a flag, with the difference that it made.
 func (s Style) FlagChanges(changes ...*donav1.FlagChange) (lines []string) {
@@ -25,7 +41,7 @@ func (s Style) FlagChanges(changes ...*donav1.FlagChange) (lines []string) {
 			details = append(details, "  note: "+note)
 		}
 		if c.Before != c.After {
-			details = append(details, lineDiff(c.Before, c.After)...)
+			details = append(details, lineDiff(abridgeLists(c.Before), abridgeLists(c.After))...)
 		} else if c.After != "" {
 			details = append(details, "  note: the difference cannot be shown")
 		}

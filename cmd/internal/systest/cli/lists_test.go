@@ -63,6 +63,12 @@ func TestLongestListFromFile(t *testing.T) {
 	brief(0, "disabled", "flag set web dark --disabled")
 	s.expectDark(client, listedUUID(100_001), false)
 
+	s.writeUUIDs("few.txt", 1, 1500)
+	brief(0, "", "segment set web few --match '@unit in_file few.txt'")
+	s.writeUUIDs("few.txt", 2, 1501)
+	brief(0, "", "segment set web few --match '@unit in_file few.txt'")
+	brief(0, "(1500 values, sha256 ", "segment history web few")
+
 	brief(0, "", "segment set other beta --match '@unit in_file config/ids.txt'")
 	s.mustPrint(0, "split it at the --- lines", "dona --timeout 2m export --all >all.yaml")
 }
