@@ -5,6 +5,7 @@ docs/reference/plugin-protocol.md shows how to generate the plugin.v1 modules.
 """
 
 import json
+import math
 from typing import Any
 
 from plugin.v1.analysis_pb2 import EvaluateReply, EvaluateRequest
@@ -34,7 +35,9 @@ def evaluate(request: EvaluateRequest, config: dict[str, Any]) -> EvaluateReply:
     if canary.requests < config.get("min_requests", 20):
         return EvaluateReply(detail="too few canary requests")  # no value: MISSING
     baseline = stable.errors / stable.requests if stable.requests else 0.0
-    return EvaluateReply(value=canary.errors / canary.requests - baseline, has_value=True)
+    # Two standard deviations less, so that a few early errors do not roll back a healthy version.
+    errors = max(0.0, canary.errors - 2 * math.sqrt(canary.errors))
+    return EvaluateReply(value=errors / canary.requests - baseline, has_value=True)
 
 
 if __name__ == "__main__":
@@ -45,5 +48,6 @@ if __name__ == "__main__":
         summary="error rate of the canary minus that of stable",
         config_schema=json.dumps(SCHEMA),
         max_concurrency=8,
+        capabilities=["replay"],
     )
     serve(description, validate, evaluate)

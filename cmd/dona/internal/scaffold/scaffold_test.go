@@ -7,6 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/dodona-project/dodona/internal/simrelease"
+	"github.com/dodona-project/dodona/plugins/plugintest"
 )
 
 const checkout = "../../../.."
@@ -49,8 +52,26 @@ func TestNewPluginsPass(t *testing.T) {
 			if n := strings.Count(string(program), "\n"); kind == "analysis" && n > 25 {
 				t.Errorf("a whole analysis has %d lines: at most 25", n)
 			}
+			if kind == "analysis" {
+				checkAdvice(t, dir, string(program))
+			}
 		})
 	}
+}
+
+// checkAdvice tests the generated analysis, which must also be the tutorial's.
+func checkAdvice(t *testing.T, dir, program string) {
+	tutorial, err := os.ReadFile(checkout + "/PLUGINS.md")
+	_, evaluate, _ := strings.Cut(program, "// evaluate returns")
+	if err != nil || evaluate == "" || !strings.Contains(string(tutorial), evaluate) {
+		t.Errorf("PLUGINS.md does not show the generated function: %v", err)
+	}
+	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", "bin/plugin")
+	build.Dir = dir
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	simrelease.Check(t, plugintest.Command(filepath.Join(dir, "bin/plugin")))
 }
 
 func TestNothingIsOverwrittenOrLeft(t *testing.T) {
