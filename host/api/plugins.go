@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -65,6 +66,13 @@ func (s *HostAdmin) ListPlugins(ctx context.Context, _ *donav1.ListPluginsReques
 // new process has taken over. A caller that goes away does not end the reload.
 func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest) (*donav1.PluginStatus, error) {
 	id, err := s.ask(ctx, string(plugins.EventReload), req)
+	var stopped bool // it is pinned, but does not run here, and the new settings may restore its key
+	if refusal.Is(err, refusal.NotFound) {
+		stopped, _ = s.Pins.Pinned(ctx, req.Kind, req.Name)
+	}
+	if stopped {
+		err = s.auditRequest(ctx, string(plugins.EventReload), id, nil)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -75,13 +83,19 @@ func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest)
 		reloading.Go(func() { others, othersErr = s.Pins.ReloadOthers(ctx, id) })
 	}
 	own := &donav1.PluginMember{Member: "host/" + s.HostID, State: donav1.PluginMember_STATE_OK}
-	if err = s.Plugins.Reload(ctx, id.Kind, id.Name); err != nil {
+	err = s.Plugins.Reload(ctx, id.Kind, id.Name)
+	if stopped && errors.Is(err, plugins.ErrUnknown) {
+		err = s.awaitPinned(ctx, id)
+	}
+	if err != nil {
 		err = s.pluginRefused(ctx, id, err)
 		own.State, own.Detail = donav1.PluginMember_STATE_FAILED, err.Error()
 	} else {
 		own.Detail = s.Pins.Untrusted(ctx)
 	}
-	if reloading.Wait(); len(others) == 0 && err != nil || othersErr != nil {
+	reloading.Wait()
+	noStatus := len(others) == 0 || stopped
+	if noStatus && err != nil || othersErr != nil {
 		return nil, cmp.Or(err, othersErr)
 	}
 	status, err := s.pluginStatus(ctx, id)
@@ -90,6 +104,23 @@ func (s *HostAdmin) ReloadPlugin(ctx context.Context, req *donav1.PluginRequest)
 		slices.SortFunc(status.Members, func(a, b *donav1.PluginMember) int { return cmp.Compare(a.Member, b.Member) })
 	}
 	return status, err
+}
+
+// pinnedWait is how long a reload waits until this host has installed a pinned plugin again.
+const pinnedWait = 30 * time.Second
+
+func (s *HostAdmin) awaitPinned(ctx context.Context, id plugins.ID) error {
+	if _, untrusted := s.Pins.Pinned(ctx, string(id.Kind), id.Name); untrusted != "" {
+		return errors.New(untrusted)
+	}
+	ctx, cancel := context.WithTimeout(ctx, pinnedWait)
+	defer cancel()
+	for backoff.Sleep(ctx, 200*time.Millisecond) == nil {
+		if _, err := s.Plugins.Status(id.Kind, id.Name); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s is pinned, but this host has not installed it; see dona plugin list", id)
 }
 
 // ResetPlugin brings a plugin back that waits, is quarantined or was rejected,
@@ -163,11 +194,16 @@ func (s *HostAdmin) ask(ctx context.Context, kind string, req *donav1.PluginRequ
 	if err != nil {
 		return id, err
 	}
+	return id, s.auditRequest(ctx, kind, id, is)
+}
+
+// auditRequest records an operator's request. is may be nil.
+func (s *HostAdmin) auditRequest(ctx context.Context, kind string, id plugins.ID, is *donav1.PluginStatus) error {
 	entry := audit.Entry{Kind: kind, Actor: actor(ctx), Detail: map[string]string{
-		"plugin_kind": req.Kind, "name": req.Name, "version": is.GetVersion(), "digest": is.GetDigest(),
+		"plugin_kind": string(id.Kind), "name": id.Name, "version": is.GetVersion(), "digest": is.GetDigest(),
 		"generation": strconv.FormatUint(is.GetGeneration(), 10), "reason": "asked for by an operator",
 	}}
-	return id, s.Actions.Update(ctx, store.Hard, func(tx store.Tx) error { return s.Audit.Append(tx, audit.HostChain, entry) })
+	return s.Actions.Update(ctx, store.Hard, func(tx store.Tx) error { return s.Audit.Append(tx, audit.HostChain, entry) })
 }
 
 // known checks that kind and name are those of a plugin.

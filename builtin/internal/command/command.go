@@ -64,7 +64,7 @@ type Command struct {
 func Find(name string) (c Command, err error) {
 	path := os.Getenv(plugins.CommandDirEnv)
 	if path == "" {
-		return c, errors.New("commands require a plugin directory; set plugins.dir")
+		return c, errors.New("commands require a plugin directory; set plugins.dir, or pass --plugin-dir to dona plugin call")
 	}
 	o := external.Options{Dir: path}
 	if managed := os.Getenv(plugins.ManagedDirEnv); managed != "" {

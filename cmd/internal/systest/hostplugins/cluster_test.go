@@ -218,4 +218,7 @@ func TestClusterPlugins(t *testing.T) {
 	if p := workload.Plugin(t, b.Conn, "analysis", "my-check"); p != nil {
 		t.Errorf("without the key, %s has %v", b.Name, p)
 	}
+	dona(1, "plugin reload my-check --host "+b.GRPC, "stopped until their key is in")
+	systest.Must(t, os.WriteFile(b.Config, config, 0o600))
+	dona(0, "plugin reload my-check --host "+b.GRPC, bothHosts("ok +0.1.0"))
 }

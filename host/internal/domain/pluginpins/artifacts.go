@@ -86,6 +86,21 @@ func (s *Service) readablePins(ctx context.Context) (pins []*donav1.PluginPin) {
 	return pins
 }
 
+// Pinned reports whether a plugin is pinned for the cluster. If this host does not trust its key,
+// untrusted says so. s may be nil.
+func (s *Service) Pinned(ctx context.Context, kind, name string) (pinned bool, untrusted string) {
+	if s == nil {
+		return false, ""
+	}
+	for _, pin := range s.readablePins(ctx) {
+		active := pin.Current != nil && !pin.Removed
+		if active && pin.Kind == kind && pin.Name == name {
+			return true, s.Dir.Untrusted([]*donav1.PluginPin{pin})
+		}
+	}
+	return false, ""
+}
+
 // Untrusted describes the pinned plugins whose key this host does not trust. s may be nil.
 func (s *Service) Untrusted(ctx context.Context) string {
 	if s == nil {

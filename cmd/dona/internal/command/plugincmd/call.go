@@ -48,7 +48,8 @@ func callCommand(a *cliapp.App) *cobra.Command {
 interpret it. PLUGIN is a file, or KIND/NAME of a built-in, which requires the dona-host
 program. No host is contacted, and its plugin settings do not apply. --timeout limits
 the call. Exits with 1 unless the result is PASS or SUCCESS. To try a check with the
-host's settings and plugins, use dona rollout start --dry-run.`,
+host's settings and plugins, use dona rollout start --dry-run. For a probe, or a command
+of the cluster, use dona apply --dry-run --run NAME. For real traffic, use dona rollout replay.`,
 		Args: cliapp.Args("PLUGIN"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if c.env, err = pluginCallEnv(a, env, dir); err != nil {

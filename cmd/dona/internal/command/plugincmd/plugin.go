@@ -146,6 +146,8 @@ with "dona plugin inspect".` + pluginArgHelp,
 	}
 }
 
+var pluginKinds = []string{"strategy", "probe", "analysis", "unknown"}
+
 // withPlugin resolves a PLUGIN argument and runs do with it. It checks the syntax before it
 // connects.
 func withPlugin(a *cliapp.App, cmd *cobra.Command, text string, do func(*cliapp.Conn, *donav1.PluginRequest) error) error {
@@ -153,7 +155,7 @@ func withPlugin(a *cliapp.App, cmd *cobra.Command, text string, do func(*cliapp.
 	if !both {
 		kind, name = "", text
 	}
-	if both && !slices.Contains([]string{"strategy", "probe", "analysis", "unknown"}, kind) {
+	if both && !slices.Contains(pluginKinds, kind) {
 		return cliapp.Usagef("invalid plugin kind %s: must be strategy, probe, analysis or unknown, as in analysis/prometheus", limits.Quote(kind))
 	}
 	if err := limits.Name(name); err != nil {
@@ -179,6 +181,11 @@ func kindOf(c *cliapp.Conn, name string) (string, error) {
 	var kinds []string
 	for _, p := range reply.GetPlugins() {
 		if p.GetName() == name {
+			kinds = append(kinds, p.GetKind())
+		}
+	}
+	for _, p := range reply.GetClusterPlugins() { // a pinned plugin is not listed while its key is missing
+		if len(kinds) == 0 && p.GetName() == name && slices.Contains(pluginKinds, p.GetKind()) {
 			kinds = append(kinds, p.GetKind())
 		}
 	}
