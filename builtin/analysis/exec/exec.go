@@ -137,18 +137,28 @@ func checkNetworks(cmd command.Command, addresses []string) error {
 // performanceValue finds the first value in Nagios performance data.
 var performanceValue = regexp.MustCompile(`\|[^=]+=(-?[\d.]+(?:[eE][-+]?\d+)?)[A-Za-z%]*(?:[; ]|$)`)
 
+// printedValue returns the first line's number, or else the first performance value on any line.
+func printedValue(result command.Result) (float64, error) {
+	value, err := strconv.ParseFloat(result.FirstLine(), 64)
+	if err == nil {
+		return value, nil
+	}
+	for line := range strings.Lines(result.Stdout) {
+		if m := performanceValue.FindStringSubmatch(strings.TrimSpace(line)); m != nil {
+			return strconv.ParseFloat(m[1], 64)
+		}
+	}
+	return 0, err
+}
+
 func reply(q *donav1.AnalysisQuery, cmd command.Command, result command.Result, code int) *pluginv1.EvaluateReply {
 	r := &pluginv1.EvaluateReply{
 		Detail:   result.Summary(),
 		Evidence: fmt.Appendf(nil, "command %s (%s) exited with %d\n%s%s", cmd.Name, cmd.Digest, result.Code, result.Stdout, result.Stderr),
 	}
-	text := result.FirstLine()
-	if m := performanceValue.FindStringSubmatch(text); m != nil {
-		text = m[1]
-	}
-	value, err := strconv.ParseFloat(text, 64)
+	value, err := printedValue(result)
 	// A Nagios plugin reports on stdout. A script that crashes may have logged there, but ends on stderr.
-	reported := text != "" && result.LastError() == "" || strings.Contains(result.Stdout, "CRITICAL")
+	reported := result.FirstLine() != "" && result.LastError() == "" || strings.Contains(result.Stdout, "CRITICAL")
 	bounded, failed := !q.GetNoMaxValue() || q.GetHasMinValue(), code == command.Warning || code == command.Critical
 	switch {
 	case failed && (!bounded || err == nil || reported):
@@ -164,7 +174,7 @@ func reply(q *donav1.AnalysisQuery, cmd command.Command, result command.Result, 
 		r.Value, r.HasValue = value, true
 	default:
 		r.Verdict = donav1.Verdict_VERDICT_MISSING
-		r.Detail = "the check has a bound, but the command printed no number; print one or set no_max_value: " + r.Detail
+		r.Detail = "the check has a bound, but the command printed no number; print one alone on the first line, or set no_max_value: " + r.Detail
 	}
 	return r
 }
