@@ -123,9 +123,11 @@ func (h *Host) wire() error {
 		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
 		Checks:   checks.Broker, Strategy: p.strategies.Validate, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
-		Watchers:    roster,
-		Alarms:      h.alarms.BySource,
-		Evaluations: &evaluation.Service{Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host},
+		Watchers: roster,
+		Alarms:   h.alarms.BySource,
+		Evaluations: &evaluation.Service{
+			Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host, Endpoints: plane.Targets, ProbeTimeout: c.CheckTimeout,
+		},
 	}
 	tracker := callers.NewTracker(st.Store, st.HostID, callers.Services{
 		Exists: plane.Exists,

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/dodona-project/dodona/host/internal/domain/apply"
+	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -30,23 +31,48 @@ func newEvaluationsServer(c *ControlPlane) donav1.EvaluationsServer {
 }
 
 func (s *evaluationsServer) EvaluateChecks(ctx context.Context, req *donav1.EvaluateChecksRequest) (*donav1.EvaluateChecksReply, error) {
-	specs, err := s.rolloutsOf(ctx, req)
+	trials, err := s.trialsOf(ctx, req)
 	if problems, ok := errors.AsType[apply.InvalidFiles](err); ok {
 		return &donav1.EvaluateChecksReply{Problems: problems}, nil
 	}
-	for _, spec := range specs {
-		err = cmp.Or(err, s.files.authorizeStep(ctx, spec))
+	var specs []*donav1.StartRolloutRequest
+	var probes []*donav1.SetServicePolicyRequest
+	var warnings []string
+	for _, trial := range trials {
+		specs = append(specs, trial.Rollout)
+		err = cmp.Or(err, s.files.authorizeStep(ctx, trial.Rollout))
+		nameTaken := slices.ContainsFunc(trial.Rollout.Analysis, func(q *donav1.AnalysisQuery) bool { return q.GetName() == evaluation.ProbeName })
+		switch {
+		case trial.Probe == nil, req.Replay, nameTaken:
+		case slices.Contains(req.Run, evaluation.ProbeName):
+			probes = append(probes, trial.Probe)
+			err = cmp.Or(err, s.checkProbe(ctx, trial.Probe))
+		case trial.NewProbe:
+			warnings = append(warnings, "to try the new probe of "+trial.Probe.Service+" on its endpoints, add --run "+evaluation.ProbeName)
+		}
 	}
 	if err != nil {
 		return nil, err
 	}
 	return untilStop(ctx, s.c.Stopping, func(ctx context.Context) (*donav1.EvaluateChecksReply, error) {
-		return s.c.Evaluations.Evaluate(ctx, actor(ctx), specs, req)
+		reply, err := s.c.Evaluations.Evaluate(ctx, actor(ctx), specs, req, probes...)
+		if err == nil {
+			reply.Warnings = append(reply.Warnings, warnings...)
+		}
+		return reply, err
 	})
 }
 
-// rolloutsOf returns the rollouts whose checks a request selects.
-func (s *evaluationsServer) rolloutsOf(ctx context.Context, req *donav1.EvaluateChecksRequest) ([]*donav1.StartRolloutRequest, error) {
+// checkProbe returns an error unless the caller could select the probe.
+func (s *evaluationsServer) checkProbe(ctx context.Context, policy *donav1.SetServicePolicyRequest) error {
+	if err := s.files.authorizeStep(ctx, policy); err != nil {
+		return err
+	}
+	return s.c.Probe(ctx, policy.Probe, policy.ProbeConfig)
+}
+
+// trialsOf returns the rollouts and probes that a request selects.
+func (s *evaluationsServer) trialsOf(ctx context.Context, req *donav1.EvaluateChecksRequest) ([]apply.Trial, error) {
 	files := req.Files
 	caller := s.files.permissions(ctx)
 	if err := cmp.Or(caller.CheckService(req.Service), refusal.Check("service", limits.Service(req.Service))); err != nil && len(files) == 0 {
@@ -60,17 +86,17 @@ func (s *evaluationsServer) rolloutsOf(ctx context.Context, req *donav1.Evaluate
 			}
 		}
 		spec.Service = req.Service
-		return []*donav1.StartRolloutRequest{spec}, nil
+		return []apply.Trial{{Rollout: spec}}, nil
 	}
 	if len(files) == 0 { // a file without settings keeps the stored template
 		files = []*donav1.ServiceFile{{Content: "service: " + strconv.Quote(req.Service)}}
 	}
-	specs, err := s.files.applier.Templates(ctx, caller, files)
-	specs = slices.DeleteFunc(specs, func(spec *donav1.StartRolloutRequest) bool { return req.Service != "" && spec.Service != req.Service })
-	if err == nil && len(specs) == 0 {
+	trials, err := s.files.applier.Trials(ctx, caller, files)
+	trials = slices.DeleteFunc(trials, func(t apply.Trial) bool { return req.Service != "" && t.Rollout.Service != req.Service })
+	if err == nil && len(trials) == 0 {
 		err = refusal.Field("service", "%s is not in the files", limits.QuoteOrEmpty(req.Service))
 	}
-	return specs, err
+	return trials, err
 }
 
 func (s *evaluationsServer) GetRolloutRecords(ctx context.Context, req *donav1.GetRolloutRecordsRequest) (*donav1.GetRolloutRecordsReply, error) {

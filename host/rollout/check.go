@@ -104,6 +104,7 @@ type Result struct {
 	host     string               // that measured
 	final    bool                 // the step may be waiting for it; not stored
 	overtime bool                 // the step's time was up; not stored
+	settles  time.Time            // the end of the query's delay in this step; not stored
 	values   *pluginv1.ValueRange // of all measurements in the step
 	summary  []byte               // of the compare gate's evidence: a verdict.Summary as JSON
 

@@ -138,6 +138,9 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		}
 		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
 		result.final = q.once() || run.ClaimedMs < units.ToMS(s.timeUp)
+		if q.delay > 0 {
+			result.settles = s.StepStarted.Add(q.delay)
+		}
 		result.Took.State, result.overtime = state, !s.timeUp.IsZero()
 		if len(state) == 0 && run.Owner == c.o.HostID {
 			state = local

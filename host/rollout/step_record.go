@@ -2,11 +2,13 @@ package rollout
 
 import (
 	"cmp"
+	"math"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -18,16 +20,24 @@ const maxStepsSize = 192 << 10
 
 func stepsKey(service, id string) string { return "steps/" + service + "/" + id }
 
-// extendRange adds the result's value to those of the same step.
+// extendRange adds the result's value to those that were judged in the same step. During a query's
+// delay, only the upper bound applies, so the range has no minimum of its own yet.
 func (r Result) extendRange(last *statev1.QueryResult) (values *pluginv1.ValueRange) {
 	if int(last.GetStepIndex()) == r.Step {
 		values = last.GetValues()
 	}
-	switch v := r.Took.Value; {
-	case !r.Took.HasValue:
+	v := r.Took.Value
+	judged := r.Took.HasValue && r.Took.Verdict != Missing && !math.IsNaN(v)
+	isEarly, wasEarly := r.Began.Before(r.settles), units.FromMS(last.GetBeganMs()).Before(r.settles)
+	switch {
+	case !judged && wasEarly && !isEarly:
+		return nil
+	case !judged:
 		return values
 	case values == nil:
 		return &pluginv1.ValueRange{Min: v, Max: v}
+	case wasEarly:
+		return &pluginv1.ValueRange{Min: v, Max: max(values.Max, v)}
 	default:
 		return &pluginv1.ValueRange{Min: min(values.Min, v), Max: max(values.Max, v)}
 	}
@@ -47,8 +57,13 @@ func (c *Controller) recordStep(tx store.Tx, service string, s *scene, d Decisio
 	req.StepPercent, req.ReplayUntil, req.DryRun = s.state.Percent(), timestamppb.New(c.o.WallClock()), true
 	step := &pluginv1.StepRecord{Request: req, Values: map[string]*pluginv1.ValueRange{}}
 	for i, result := range s.evidence.Results {
-		if result.values != nil && result.Step == s.state.Step {
-			step.Values[s.state.Plan.Queries[i].Name] = result.values
+		if result.values == nil || result.Step != s.state.Step {
+			continue
+		}
+		q := s.state.Plan.Queries[i]
+		lowest := Check{Began: result.Began, Value: result.values.Min, HasValue: true}
+		if !s.state.tooEarly(q, lowest, tx.Now()) {
+			step.Values[q.Name] = result.values
 		}
 	}
 	record.Steps = append(record.Steps, step)

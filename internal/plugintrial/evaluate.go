@@ -82,6 +82,9 @@ func Replayer(ctx context.Context, caller analysis.Caller) replay.Func {
 		if failures.Add(1) >= maxReplayFailures || reply.RetryAfter.AsDuration() > 0 {
 			stopped.Store(&reply.Detail)
 		}
-		return nil, errors.New(reply.Detail)
+		if reply.InvalidQuery {
+			return nil, errors.New(reply.Detail)
+		}
+		return nil, fmt.Errorf("%w: %s", replay.ErrCheck, reply.Detail)
 	}
 }

@@ -32,6 +32,8 @@ const timeLimit = 45 * time.Second
 type Upgrade struct {
 	errors, changes []string
 	unfinished      int
+	// Of the finished targets: all, and those for which neither version has a result.
+	tried, undecided int
 	// Of the targets that the serving version passes: all, and those that the new one fails.
 	passing, failing int
 }
@@ -50,6 +52,10 @@ func (u *Upgrade) Compare(ctx context.Context, serving, candidate Caller, target
 		if ctx.Err() != nil {
 			u.unfinished++
 			continue
+		}
+		u.tried++
+		if before.result == noData && after.result == noData {
+			u.undecided++
 		}
 		if before.result == passed {
 			if u.passing++; after.result == failed {
@@ -73,7 +79,10 @@ func (u *Upgrade) Verdict() (warning string, err error) {
 		return "", errors.New(strings.Join(u.errors, "; "))
 	case u.failing > 0 && u.failing == u.passing:
 		return "", errors.New("it fails every target that the running version passes; " + strings.Join(u.changes, "; "))
-	case u.unfinished > 0:
+	case u.undecided > 0 && u.undecided == u.tried:
+		warnings = append(warnings, "neither version returned a result, so the trial did not test the new one")
+	}
+	if u.unfinished > 0 {
 		warnings = slices.Insert(warnings, 0, fmt.Sprintf("%d targets were not tried within %s", u.unfinished, timeLimit))
 	}
 	return strings.Join(warnings, "; "), nil

@@ -12,7 +12,7 @@ func TestUpgradeVerdict(t *testing.T) {
 	results := map[byte]result{'p': passed, 'f': failed, 'n': noData, 'e': errored}
 	for calls, want := range map[string]string{
 		"": "accepted", "pp ff nn": "accepted", "pfpp": "accepted", "pfff": "accepted",
-		"pffp pp": "warning", "fp": "warning", "ee": "warning", "pnnp": "warning", "ep": "warning",
+		"pffp pp": "warning", "fp": "warning", "ee": "warning", "pnnp": "warning", "ep": "warning", "nn nn": "warning",
 		"pffp pffp ff": "rejected", "pp peep": "rejected", "feef": "rejected",
 	} {
 		var targets []Target

@@ -15,9 +15,10 @@ import (
 
 // RejectsUnknownPlaceholders reports whether an analysis provider has no use for {{name}} in a
 // query. Any other provider may have a template language of its own.
-func RejectsUnknownPlaceholders(provider string) bool { return queriesBackend(provider) }
+func RejectsUnknownPlaceholders(provider string) bool { return QueriesBackend(provider) }
 
-func queriesBackend(provider string) bool {
+// QueriesBackend reports whether a provider is a built-in one that only queries a metrics backend.
+func QueriesBackend(provider string) bool {
 	return cmp.Or(provider, "prometheus") == "prometheus" || provider == "http-json"
 }
 
@@ -61,12 +62,12 @@ func Text(q *donav1.AnalysisQuery) string {
 
 // ReadsPeriod reports whether a built-in provider queries a backend for the time since the step began.
 func ReadsPeriod(q *donav1.AnalysisQuery) bool {
-	return queriesBackend(q.GetProvider()) && periodPlaceholder.MatchString(Text(q))
+	return QueriesBackend(q.GetProvider()) && periodPlaceholder.MatchString(Text(q))
 }
 
 // DelayWarning returns advice for a deciding check that evidently lacks a delay, or "".
 func DelayWarning(q *donav1.AnalysisQuery) string {
-	late := queriesBackend(q.GetProvider()) && lateBackend.MatchString(q.GetPrometheusUrl()+q.GetConfig().GetFields()["url"].GetStringValue())
+	late := QueriesBackend(q.GetProvider()) && lateBackend.MatchString(q.GetPrometheusUrl()+q.GetConfig().GetFields()["url"].GetStringValue())
 	if q.GetDelaySeconds() > 0 || q.GetAdvisory() || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED || !late && !ReadsPeriod(q) {
 		return ""
 	}

@@ -22,6 +22,9 @@ const (
 	missing = donav1.Verdict_VERDICT_MISSING
 )
 
+// ErrCheck wraps an error of the plugin or its backend. It starts the detail of such a result.
+var ErrCheck = errors.New("the check returned an error")
+
 // A Func evaluates a step, whose request has the expanded query and the plugin's state. It
 // returns the reply as a host interprets it, or the reason why the step cannot be replayed.
 type Func func(step *pluginv1.StepRecord) (*pluginv1.EvaluateReply, error)
@@ -31,7 +34,10 @@ type Func func(step *pluginv1.StepRecord) (*pluginv1.EvaluateReply, error)
 func Rollout(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evaluate Func) *donav1.CheckEvaluation {
 	result := &donav1.CheckEvaluation{Name: q.Name, Advisory: q.Advisory, RolloutId: record.Id, CanaryVariant: record.CanaryVariant, Outcome: record.Outcome}
 	reply, req, err := decisiveStep(record, q, evaluate)
-	if err != nil {
+	if errors.Is(err, ErrCheck) {
+		result.Detail = err.Error()
+		return result
+	} else if err != nil {
 		result.Detail = "cannot be replayed: " + err.Error()
 		return result
 	}
@@ -62,6 +68,10 @@ func decisiveStep(record *pluginv1.RolloutRecord, q *donav1.AnalysisQuery, evalu
 		req.Query, req.State = proto.CloneOf(q), state
 		req.Query.Query, _ = backend.Expand(q.Query, backend.Placeholders(req, end), nil) // unknown names belong to the plugin
 		reply, err := evaluate(step)
+		tooLow := reply.GetHasValue() && q.HasMinValue && reply.Value < q.MinValue
+		if tooLow && end.Sub(req.StepStartedAt.AsTime()).Seconds() < float64(q.DelaySeconds) {
+			continue // a live check waits for late data
+		}
 		if err != nil || reply.Verdict == breach {
 			return reply, req, err
 		}

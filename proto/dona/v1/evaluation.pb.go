@@ -30,7 +30,8 @@ type EvaluateChecksRequest struct {
 	Files   []*ServiceFile         `protobuf:"bytes,3,rep,name=files,proto3" json:"files,omitempty"`
 	Replay  bool                   `protobuf:"varint,4,opt,name=replay,proto3" json:"replay,omitempty"` // evaluate the past rollouts instead of the present
 	// Checks that may have side effects are called only if they are named here: scripts,
-	// webhooks and checks that run once.
+	// webhooks and checks that run once. In a dry run without rollout, "probe" checks some
+	// endpoints with the service's health probe, unless a check has that name.
 	Run           []string `protobuf:"bytes,5,rep,name=run,proto3" json:"run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

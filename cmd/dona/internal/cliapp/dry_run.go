@@ -29,7 +29,7 @@ func (d *DryRun) AddFlags(cmd *cobra.Command) {
 
 // RunFlag adds --run.
 func RunFlag(cmd *cobra.Command, names *[]string) {
-	cmd.Flags().StringArrayVar(names, "run", nil, "`NAME` of a script, webhook or test that a dry run or replay may call; repeatable")
+	cmd.Flags().StringArrayVar(names, "run", nil, "`NAME` of a script, webhook or test that a dry run or replay may call, or probe for a file's health probe; repeatable")
 }
 
 // Validate rejects --run alone, whose user does not expect a change.
@@ -75,5 +75,5 @@ func (d *DryRun) Print(a *App, c *Conn, cmd *cobra.Command, req *donav1.Evaluate
 	if err := a.Print(reply, func() []string { return render.DryRun(reply.Results) }); err != nil || len(failed) == 0 {
 		return err
 	}
-	return a.FailAfterResultf("CHECK", "these checks did not pass: %s", render.Clean(strings.Join(failed, ", ")))
+	return a.FailAfterResultf("CHECK", "these checks did not pass: %s", render.Clean(strings.Join(slices.Compact(failed), ", ")))
 }

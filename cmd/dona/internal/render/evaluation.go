@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/replay"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -27,10 +28,13 @@ func evaluatedValue(r *donav1.CheckEvaluation) string {
 }
 
 func evaluatedVerdict(r *donav1.CheckEvaluation) string {
-	if r.Verdict == donav1.Verdict_VERDICT_UNSPECIFIED {
-		return "SKIPPED"
+	switch {
+	case r.Verdict != donav1.Verdict_VERDICT_UNSPECIFIED:
+		return Verdict(r.Verdict)
+	case strings.HasPrefix(r.Detail, replay.ErrCheck.Error()):
+		return "ERROR"
 	}
-	return Verdict(r.Verdict)
+	return "SKIPPED"
 }
 
 // DryRun shows each check with its queries and its response.
@@ -64,7 +68,8 @@ func (s Style) Rollouts(rollouts []*donav1.RolloutDetail) []string {
 }
 
 // Replay shows the verdicts of each check beside the real outcomes. The results of a check are adjacent.
-func (s Style) Replay(results []*donav1.CheckEvaluation) (lines []string) {
+// thresholds names the checks that were replayed on all their measured values.
+func (s Style) Replay(results []*donav1.CheckEvaluation, thresholds []string) (lines []string) {
 	for len(results) > 0 {
 		name, t := results[0].Name, &table{}
 		t.add("CANARY", "OUTCOME", "VERDICT", "STEP", "VALUE", "DETAIL")
@@ -88,8 +93,11 @@ func (s Style) Replay(results []*donav1.CheckEvaluation) (lines []string) {
 		if len(lines) > 0 {
 			lines = append(lines, "")
 		}
-		lines = slices.Concat(lines, []string{"check " + Clean(name)}, t.lines(s),
-			[]string{fmt.Sprintf("missed rollbacks: %s; new rollbacks: %s; undecided: %s", list(missed), list(stricter), list(undecided))})
+		lines = slices.Concat(lines, []string{"check " + Clean(name)}, t.lines(s))
+		if !slices.Contains(thresholds, name) {
+			lines = append(lines, "the replay saw only the end of each step; a live check also judges a step's first few requests")
+		}
+		lines = append(lines, fmt.Sprintf("missed rollbacks: %s; new rollbacks: %s; undecided: %s", list(missed), list(stricter), list(undecided)))
 	}
 	return lines
 }

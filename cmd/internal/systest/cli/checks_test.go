@@ -35,6 +35,7 @@ func TestChecksAreTriedBeforeTheyDecide(t *testing.T) {
 	b.correctAPlugin()
 	b.dryRuns()
 	b.brokenUpgrades()
+	b.upgradesBetweenRollouts()
 	b.restore()
 }
 
@@ -66,19 +67,20 @@ func (b *checkBench) releaseFive() {
 	}
 }
 
+func (b *checkBench) goTool(args ...string) {
+	cmd := exec.Command("go", args...)
+	cmd.Dir, cmd.Env = b.Path("my-check"), append([]string{"CGO_ENABLED="}, os.Environ()...) // reuses the build cache
+	if out, err := cmd.CombinedOutput(); err != nil || strings.Contains(string(out), "SKIP") {
+		b.Fatalf("go %s: %v\n%s", args, err, out)
+	}
+}
+
 func (b *checkBench) correctAPlugin() {
 	b.mustPrint(0, "missed rollbacks: none; new rollbacks: none", "dona rollout replay web")
 	b.sh("dona plugin new analysis my-check --module-dir %s", b.checkout("."))
 	b.mustPrint(0, "ROLLED_BACK", "dona rollout list web --save my-check/rollouts.json")
-	goTool := func(args ...string) {
-		cmd := exec.Command("go", args...)
-		cmd.Dir, cmd.Env = b.Path("my-check"), append([]string{"CGO_ENABLED="}, os.Environ()...) // reuses the build cache
-		if out, err := cmd.CombinedOutput(); err != nil || strings.Contains(string(out), "SKIP") {
-			b.Fatalf("go %s: %v\n%s", args, err, out)
-		}
-	}
 	const replay = "dona rollout replay web --max errors=0.05 --query-timeout errors=1m --provider errors="
-	goTool("build", "-ldflags=-w", "-o", "bin/my-check")
+	b.goTool("build", "-ldflags=-w", "-o", "bin/my-check")
 	b.mustPrint(0, "missed rollbacks: v5; new rollbacks: none", replay+"my-check/bin/my-check")
 	b.Write("my-check/main.go", strings.Replace(b.read("my-check/main.go"), "w := req.GetCanary()", `w := req.GetCanary()
 	for _, s := range req.GetComparison().GetAll().GetCanary().GetSymptoms() {
@@ -86,8 +88,8 @@ func (b *checkBench) correctAPlugin() {
 			w.Errors += s.Requests
 		}
 	}`, 1))
-	goTool("build", "-ldflags=-w", "-o", "bin/my-check")
-	goTool("test", "-v", "-vet=off", "-run", "TestPastRollouts")
+	b.goTool("build", "-ldflags=-w", "-o", "bin/my-check")
+	b.goTool("test", "-v", "-vet=off", "-run", "TestPastRollouts")
 	b.settle("dona plugin cluster install my-check/bin/my-check")
 	b.mustPrint(0, "missed rollbacks: none; new rollbacks: none", replay+"my-check --host "+b.cluster.Hosts[1].GRPC)
 }
@@ -132,10 +134,39 @@ func (b *checkBench) brokenUpgrades() {
 	b.mustPrint(0, "the running version fails, and the new one passes", "dona plugin cluster rollback smoke")
 
 	b.settle(install("up", "echo >>"+b.Path("probed")))
+	b.Write("probe.yaml", b.codeBlock("docs/reference/trying-checks.md", "yaml"))
+	b.mustPrint(0, "add --run probe", "dona apply -f probe.yaml --dry-run")
+	b.mustPrint(0, "check     probe, for web v6\nverdict   PASS", "dona apply -f probe.yaml --dry-run --run probe")
+	b.Write("cart.yaml", "service: web\npolicy: {probe: {plugin: http, config: {allow: [loopback]}}}\n")
+	b.mustPrint(1, "check     probe, for web v3\nverdict   BREACH", "dona apply -f cart.yaml --dry-run --run probe")
+	if strings.Contains(b.sh("dona export web"), "probe") {
+		b.Error("the dry run selected the probe")
+	}
+	b.sh(": >probed")
 	b.settle(`dona policy set web --probe exec --probe-config '{"command":"up"}'`)
 	systest.Until(b, "health checks", func() bool { return len(b.read("probed")) > 6 })
 	b.mustPrint(1, "it fails every target", install("up", "exit 2"))
 	b.mustPrint(1, "returns an error", install("up", "kill -SEGV $$"))
+}
+
+// upgradesBetweenRollouts has versions of the plugin that read only the comparison.
+func (b *checkBench) upgradesBetweenRollouts() {
+	source := b.read("my-check/main.go")
+	build := func(version, statement string) {
+		const start = "w := req.GetCanary()"
+		guard := "if req.GetComparison().GetAll().GetCanary().GetRequests() == 0 {\nreturn nil, nil\n}\n"
+		b.Write("my-check/main.go", strings.NewReplacer("0.1.0", version, start, guard+statement+"\n"+start).Replace(source))
+		b.goTool("build", "-ldflags=-w", "-o", "bin/my-check")
+	}
+	const install = "dona plugin cluster install my-check/bin/my-check"
+	build("0.2.0", "")
+	b.settle(install)
+	b.mustPrint(0, "with recorded traffic from step 1 of the rollout of v6", "dona apply -f web.yaml --dry-run")
+	build("0.3.0", "_ = req.GetComparison().GetRoutes()[100]")
+	b.mustPrint(1, "returns an error", install)
+	b.mustPrint(1, "ERROR", "dona rollout replay web --max errors=0.05 --query-timeout errors=1m --provider errors=my-check/bin/my-check")
+	build("0.4.0", "req.Canary.Errors = req.Canary.Requests")
+	b.mustPrint(1, "it fails every target", install)
 }
 
 // restore replaces every host with a new one that has only Redis and the backup.

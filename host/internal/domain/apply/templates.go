@@ -16,9 +16,17 @@ type InvalidFiles []*donav1.FileProblem
 
 func (InvalidFiles) Error() string { return "the files are invalid" }
 
-// Templates returns the rollout that each service in files would start, for a dry run. The canary
-// is the file's variant, and may be empty. The caller authorizes the results.
-func (a *Applier) Templates(ctx context.Context, caller Caller, files []*donav1.ServiceFile) (specs []*donav1.StartRolloutRequest, err error) {
+// A Trial is what a dry run can try for one service.
+type Trial struct {
+	Rollout *donav1.StartRolloutRequest // the canary is the file's variant, and may be empty
+
+	Probe    *donav1.SetServicePolicyRequest // nil if the service would have none
+	NewProbe bool                            // the file changes it
+}
+
+// Trials returns the rollout that each service in files would start, and its probe. The caller
+// authorizes the results.
+func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.ServiceFile) (trials []Trial, err error) {
 	r := &run{a, caller, &donav1.ApplyRequest{Files: files}, true}
 	if err := checkRequest(r.request); err != nil {
 		return nil, err
@@ -49,7 +57,19 @@ func (a *Applier) Templates(ctx context.Context, caller Caller, files []*donav1.
 		if req.Service, req.Auto = d.service, false; !p.onlyObserved() {
 			req.CanaryVariant = d.variant
 		}
-		specs = append(specs, req)
+		trial, probe := Trial{Rollout: req}, stored.probe
+		trial.NewProbe = d.probe != nil && !d.probe.equals(probe) && !d.probe.equals(a.redacted(stored).probe)
+		if trial.NewProbe {
+			probe = d.probe
+		}
+		if probe != nil && probe.name != noProbe {
+			trial.Probe = &donav1.SetServicePolicyRequest{Service: d.service, Probe: probe.name, ProbeConfig: probe.config}
+		}
+		trials = append(trials, trial)
 	}
-	return specs, nil
+	return trials, nil
+}
+
+func (p *plugin) equals(other *plugin) bool {
+	return other != nil && p.name == other.name && proto.Equal(p.config, other.config)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/check"
 	"github.com/dodona-project/dodona/host/internal/domain/pluginuse"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -27,7 +28,6 @@ import (
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/replay"
 	"github.com/dodona-project/dodona/plugins"
-	"github.com/dodona-project/dodona/plugins/analysis"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/shared/backend"
@@ -46,7 +46,11 @@ type Service struct {
 	Store    store.Store
 	Audit    *audit.Log
 	Rollouts *rollout.Controller
-	Plugins  analysis.Caller
+	Plugins  *plugins.Host
+
+	// For probes.
+	Endpoints    func(tx store.ReadTx, service string) ([]check.Target, error)
+	ProbeTimeout time.Duration
 
 	running atomic.Int32
 }
@@ -59,34 +63,43 @@ type operation struct {
 	calls []func() *donav1.CheckEvaluation
 }
 
-// Evaluate runs the checks of specs as req specifies. It calls none unless all are valid.
-func (s *Service) Evaluate(ctx context.Context, actor string, specs []*donav1.StartRolloutRequest, req *donav1.EvaluateChecksRequest) (*donav1.EvaluateChecksReply, error) {
+// Evaluate runs the checks of specs as req specifies, and the given probes, which must be valid.
+// It calls nothing unless all checks are valid too.
+func (s *Service) Evaluate(ctx context.Context, actor string, specs []*donav1.StartRolloutRequest, req *donav1.EvaluateChecksRequest, probes ...*donav1.SetServicePolicyRequest) (*donav1.EvaluateChecksReply, error) {
 	defer s.running.Add(-1)
 	if s.running.Add(1) > maxOperations {
 		return nil, refusal.New(refusal.Exhausted, "this host is already running %d dry runs or replays; try again later", maxOperations)
 	}
 	o := &operation{Service: s, run: req.Run, reply: &donav1.EvaluateChecksReply{}}
-	var checks []*pluginv1.EvaluateRequest
+	var checks []input
 	for _, spec := range specs {
 		requests, err := s.prepare(ctx, spec)
 		if err != nil {
 			return nil, err
 		}
-		if checks = append(checks, requests...); len(checks) > maxChecks {
+		if checks = append(checks, requests...); len(checks)+len(probes) > maxChecks {
 			return nil, refusal.Field("files", "have more than %d checks; evaluate them in groups", maxChecks)
 		}
 	}
 	if len(checks) == 0 && req.Replay {
 		o.warn("the service's template has no check; name one with --query, --provider or --analysis-file")
 	}
-	for _, check := range checks {
+	services := map[string][]string{} // by the name of a check
+	for _, in := range checks {
+		services[in.Query.Name] = append(services[in.Query.Name], in.Service)
 		if !req.Replay {
-			o.addDryRun(ctx, check)
-		} else if err := o.addReplay(ctx, check.Service, check.Query); err != nil {
+			o.addDryRun(ctx, in)
+		} else if err := o.addReplay(ctx, in.Service, in.Query); err != nil {
 			return nil, err
 		}
 	}
-	if err := o.auditNamed(ctx, actor, checks); err != nil {
+	for _, policy := range probes {
+		services[ProbeName] = append(services[ProbeName], policy.Service)
+		if err := o.addProbe(ctx, policy); err != nil {
+			return nil, err
+		}
+	}
+	if err := o.auditNamed(ctx, actor, services); err != nil {
 		return nil, err
 	}
 	o.reply.Results = make([]*donav1.CheckEvaluation, len(o.calls))
@@ -104,7 +117,7 @@ func (s *Service) Evaluate(ctx context.Context, actor string, specs []*donav1.St
 }
 
 // prepare validates a rollout as a start does, and returns the current input of each check.
-func (s *Service) prepare(ctx context.Context, spec *donav1.StartRolloutRequest) ([]*pluginv1.EvaluateRequest, error) {
+func (s *Service) prepare(ctx context.Context, spec *donav1.StartRolloutRequest) ([]input, error) {
 	if err := cmp.Or(
 		refusal.Check("service", limits.Service(spec.Service)), rollout.CheckPlan(spec),
 		refusal.Check("canary_variant", limits.OptionalName(spec.CanaryVariant)), refusal.Check("stable_variant", limits.OptionalName(spec.StableVariant)),
@@ -114,28 +127,17 @@ func (s *Service) prepare(ctx context.Context, spec *donav1.StartRolloutRequest)
 	if err := s.Rollouts.CheckQueries(ctx, spec); err != nil {
 		return nil, err
 	}
-	return s.requests(ctx, spec)
-}
-
-func (s *Service) requests(ctx context.Context, spec *donav1.StartRolloutRequest) (requests []*pluginv1.EvaluateRequest, err error) {
-	err = s.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		requests, err = s.Rollouts.DryRunRequests(tx, spec)
-		return err
-	})
-	return requests, err
+	return s.inputs(ctx, spec)
 }
 
 // auditNamed records who ran the checks that may have side effects.
-func (o *operation) auditNamed(ctx context.Context, actor string, checks []*pluginv1.EvaluateRequest) error {
+func (o *operation) auditNamed(ctx context.Context, actor string, services map[string][]string) error {
 	var named []string
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(o.run))) {
-		before := len(named)
-		for _, check := range checks {
-			if check.Query.Name == name {
-				named = append(named, check.Service+"/"+name)
-			}
+		for _, service := range services[name] {
+			named = append(named, service+"/"+name)
 		}
-		if len(named) == before {
+		if len(services[name]) == 0 {
 			return refusal.Field("run", "names %s, which is not one of the checks", limits.Quote(name))
 		}
 	}
@@ -156,6 +158,11 @@ func (o *operation) requireNamed(q *donav1.AnalysisQuery) error {
 	return nil
 }
 
+// readsTraffic is false for the checks that usually test endpoints.
+func readsTraffic(q *donav1.AnalysisQuery) bool {
+	return !runsOnce(q) && q.Provider != "exec" && q.Provider != "webhook"
+}
+
 func runsOnce(q *donav1.AnalysisQuery) bool { return q.When != donav1.AnalysisQuery_WHEN_UNSPECIFIED }
 
 func (o *operation) warn(text string) {
@@ -164,8 +171,8 @@ func (o *operation) warn(text string) {
 	}
 }
 
-func (o *operation) addDryRun(ctx context.Context, req *pluginv1.EvaluateRequest) {
-	q := req.Query
+func (o *operation) addDryRun(ctx context.Context, in input) {
+	req, q := in.EvaluateRequest, in.Query
 	if comparison.IsGate(q) || q.Provider == "sequential" { // gates have no query, and require a step
 		return
 	}
@@ -197,6 +204,9 @@ func (o *operation) addDryRun(ctx context.Context, req *pluginv1.EvaluateRequest
 			}
 		}
 		result.Verdict, result.Value, result.HasValue, result.Detail = reply.Verdict, reply.Value, reply.HasValue, reply.Detail
+		if in.recorded != "" && readsTraffic(q) {
+			result.Detail = strings.TrimPrefix(result.Detail+"; "+in.recorded, "; ")
+		}
 		result.Response = strings.ToValidUTF8(string(reply.Evidence[:min(len(reply.Evidence), maxResponse)]), "\uFFFD")
 		return result
 	})
@@ -247,18 +257,18 @@ func (s *Service) Records(ctx context.Context, service string) (records *pluginv
 }
 
 // Targets returns current uses of an analysis plugin or a command, for an upgrade trial. The
-// checks of a template are tried on the variant that serves.
+// checks of a template are tried on the variant that serves, with recorded traffic.
 func (s *Service) Targets(ctx context.Context, id plugins.ID) (targets []plugintrial.Target, err error) {
 	specs, err := pluginuse.Checks(ctx, s.Store, id)
 	specs = slices.DeleteFunc(specs, func(spec *donav1.StartRolloutRequest) bool { return runsOnce(spec.Analysis[0]) })
 	for _, spec := range specs {
-		requests, err := s.requests(ctx, spec)
+		inputs, err := s.inputs(ctx, spec)
 		if err != nil || len(targets) == plugintrial.MaxTargets {
 			return targets, err
 		}
-		if req := requests[0]; len(req.CanaryAddresses) > 0 {
-			expand(req)
-			targets = append(targets, plugintrial.AnalysisTarget(req))
+		if in := inputs[0]; len(in.CanaryAddresses) > 0 || in.recorded != "" {
+			expand(in.EvaluateRequest)
+			targets = append(targets, plugintrial.AnalysisTarget(in.EvaluateRequest))
 		}
 	}
 	return targets, err

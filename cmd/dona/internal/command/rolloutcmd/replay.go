@@ -104,9 +104,11 @@ func (f *replayFlags) replay(a *cliapp.App, c *cliapp.Conn, cmd *cobra.Command, 
 	if err != nil {
 		return err
 	}
+	var thresholds []string
 	for _, q := range local {
 		var results []*donav1.CheckEvaluation
 		if q.Provider == recordedValues {
+			thresholds = append(thresholds, q.Name)
 			results, err = replayThreshold(q, records)
 		} else {
 			results, err = replayProgram(c.Ctx, q, env, records)
@@ -116,7 +118,7 @@ func (f *replayFlags) replay(a *cliapp.App, c *cliapp.Conn, cmd *cobra.Command, 
 		}
 		reply.Results = append(reply.Results, results...)
 	}
-	if err := a.Print(reply, func() []string { return a.Style().Replay(reply.Results) }); err != nil {
+	if err := a.Print(reply, func() []string { return a.Style().Replay(reply.Results, thresholds) }); err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(reply.Results, func(r *donav1.CheckEvaluation) bool { return r.Verdict != donav1.Verdict_VERDICT_UNSPECIFIED }) {
