@@ -41,8 +41,8 @@ func startCommand(a *cliapp.App) *cobra.Command {
   # Add a check from an analysis plugin.
   dona rollout start checkout --canary v2 --stable v1 --gate compare \
     --prometheus http://127.0.0.1:9090 \
-    --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="{{canary}}"}[1m])))' \
-    --max p99=0.5
+    --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="{{canary}}"}[{{elapsed}}])))' \
+    --max p99=0.5 --query-delay p99=1m
 
   # Run an installed script against the canary before it receives any traffic.
   dona rollout start checkout --canary v2 --stable v1 --gate compare \

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/dodona-project/dodona/internal/querylint"
 )
 
 // A mock imitates a vendor's API. The canary's name in the query selects the response.
@@ -70,7 +72,10 @@ var mocks = map[string]mock{
 		user, password, _ := r.BasicAuth()
 		return user == "dona" && password == secret("elastic-password")
 	},
-		`{"took": 3, "timed_out": false, "_shards": {"total": 5, "successful": 5, "failed": 0}, "hits": {"total": {"value": %v, "relation": "eq"}, "hits": []}}`, "",
+		`{"took": 3, "timed_out": false, "_shards": {"total": 5, "successful": 5, "failed": 0}, "hits": {"total": {"value": %v, "relation": "eq"}, "hits": []},
+		  "aggregations": {"newest": {"value": 1.7e12, "value_as_string": "2023-11-14T22:13:20.000Z"}}}`,
+		`{"took": 1, "timed_out": false, "_shards": {"total": 5, "successful": 5, "failed": 0}, "hits": {"total": {"value": 0, "relation": "eq"}, "hits": []},
+		  "aggregations": {"newest": {"value": null}}}`,
 		`{"took": 9, "timed_out": true, "_shards": {"total": 5, "successful": 1, "failed": 4}, "hits": {"total": {"value": 0, "relation": "eq"}, "hits": []}}`, "require"},
 	"Loki": {"GET /loki/api/v1/query", "query", headers("X-Scope-OrgID", "shop"),
 		`{"status": "success", "data": {"resultType": "vector", "result": [{"metric": {}, "value": [1700000000, "%v"]}], "stats": {}}}`,
@@ -153,8 +158,15 @@ func TestHostedAPIs(t *testing.T) {
 			}
 			if r.query.Config.GetFields()["default"] != nil {
 				r.expect("v-idle", "PASS 0 the result is empty")
-			} else if m.empty != "" {
-				r.expect("v-idle", "MISSING 0 no ")
+			}
+			if r.presence != nil { // the first check reads no data as no errors
+				r.query = r.presence
+				r.query.TimeoutMs = 60_000
+				r.expect("v-good", "PASS")
+			}
+			r.expect("v-idle", "MISSING 0 no ")
+			if r.query.DelaySeconds == 0 || !querylint.ReadsPeriod(r.query) {
+				t.Error("the check does not notice data that stops during a step")
 			}
 		})
 	}

@@ -97,14 +97,19 @@ type recipe struct {
 	query    *donav1.AnalysisQuery
 	provider *analysis.Facade
 	plugins  *plugins.Host
+	presence *donav1.AnalysisQuery // the second check of a recipe that counts errors, or nil
 }
 
 // start runs a recipe with each of its URLs moved to a local server.
 func start(t *testing.T, heading, server string, files map[string]string) recipe {
 	text := readRecipes(t)[heading]
+	return startChecks(t, text[0], text[1], server, files)
+}
+
+func startChecks(t *testing.T, settings, checks, server string, files map[string]string) recipe {
 	var file donav1.StartRolloutRequest
-	must(t, protojson.Unmarshal([]byte(`{"analysis":`+origin.ReplaceAllString(text[1], "${1}"+server)+"}"), &file))
-	m, err := load(t, origin.ReplaceAllString(text[0], "${1}"+server), files)
+	must(t, protojson.Unmarshal([]byte(`{"analysis":`+origin.ReplaceAllString(checks, "${1}"+server)+"}"), &file))
+	m, err := load(t, origin.ReplaceAllString(settings, "${1}"+server), files)
 	must(t, err)
 	st, err := embedded.Open(filepath.Join(t.TempDir(), "data"), embedded.Options{})
 	must(t, err)
@@ -112,7 +117,11 @@ func start(t *testing.T, heading, server string, files map[string]string) recipe
 	m.SetStore(&hoststore.Handle{Store: st, HostID: "test", Audit: audit.New("example.org")})
 	must(t, m.Host.Start(t.Context()))
 	t.Cleanup(func() { m.Host.Stop(context.Background()) })
-	r := recipe{t, file.GetAnalysis()[0], analysis.New(m.Host), m.Host}
+	r := recipe{t, file.GetAnalysis()[0], analysis.New(m.Host), m.Host, nil}
+	if len(file.Analysis) > 1 {
+		r.presence = file.Analysis[1]
+		r.presence.HasMinValue, r.presence.NoMaxValue = true, true // as the CLI reads min_value
+	}
 	if r.query.Provider == "" {
 		r.query.Provider = "prometheus"
 	}

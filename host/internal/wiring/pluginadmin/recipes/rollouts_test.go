@@ -48,13 +48,17 @@ func (a *application) samples(format string) string {
 	return lines
 }
 
-// push sends the samples every 10 s, as an agent does.
 func (a *application) push(t *testing.T, url, format string) {
+	push(t, url, func() string { return a.samples(format) })
+}
+
+// push sends samples every 10 s, as an agent does.
+func push(t *testing.T, url string, samples func() string) {
 	var agent sync.WaitGroup
 	t.Cleanup(agent.Wait)
 	agent.Go(func() {
 		for t.Context().Err() == nil {
-			if err := send(http.MethodPost, url, a.samples(format)); err != nil {
+			if err := send(http.MethodPost, url, samples()); err != nil {
 				t.Error(err)
 			}
 			select {
@@ -71,31 +75,36 @@ type running struct{ rollout.Service }
 func (running) LegalEndpoints(store.ReadTx, string, string) (int, error) { return 1, nil }
 func (running) Exists(store.ReadTx, string) (bool, error)                { return true, nil }
 
-// rollOut releases the application's canaries in real time, and then replays the bad one.
-func (r recipe) rollOut(app *application) {
+// expectOutcomes runs rollouts in real time.
+func (r recipe) expectOutcomes(outcomes map[*donav1.StartRolloutRequest]string) *evaluation.Service {
 	t, st, log := r.t, embedded.OpenMemory(embedded.Options{}), audit.New("example.org")
 	c := rollout.New(rollout.Options{Store: st, Service: running{service.New(st, log, "test")}, Audit: log, Analyzer: rollout.OverPlugins(r.provider, r.provider.OwnVerdict)})
 	var controller sync.WaitGroup
 	t.Cleanup(func() { controller.Wait(); _ = st.Close() })
 	controller.Go(func() { _ = c.Run(t.Context()) })
-	app.began.Store(new(time.Now()))
-	canaries := [][2]string{{"bad", "ROLLED_BACK"}, {"good", "PROMOTED"}, {"silent", "HOLDING"}}
-	for _, canary := range canaries {
-		must(t, c.Start(t.Context(), "test", r.rollout(canary[0])))
+	for spec := range outcomes {
+		must(t, c.Start(t.Context(), "test", spec))
 	}
 	time.Sleep(time.Duration(30+r.query.DelaySeconds) * time.Second)
-	for _, canary := range canaries {
+	for spec, outcome := range outcomes {
 		testwait.Eventually(t, func() error {
 			return st.View(t.Context(), func(tx store.ReadTx) error {
-				status, err := c.Status(tx, canary[0])
-				if err == nil && status.State.String() != "STATE_"+canary[1] {
-					err = fmt.Errorf("%s is %s: %s", canary[0], status.State, status.Reason)
+				status, err := c.Status(tx, spec.Service)
+				if err == nil && status.State.String() != "STATE_"+outcome {
+					err = fmt.Errorf("%s is %s: %s", spec.Service, status.State, status.Reason)
 				}
 				return err
 			})
 		})
 	}
-	checks := &evaluation.Service{Store: st, Rollouts: c, Plugins: r.plugins}
+	return &evaluation.Service{Store: st, Rollouts: c, Plugins: r.plugins}
+}
+
+// rollOut releases the application's canaries, and then replays the bad one.
+func (r recipe) rollOut(app *application) {
+	t := r.t
+	app.began.Store(new(time.Now()))
+	checks := r.expectOutcomes(map[*donav1.StartRolloutRequest]string{r.rollout("bad"): "ROLLED_BACK", r.rollout("good"): "PROMOTED", r.rollout("silent"): "HOLDING"})
 	dryRun, err := checks.Evaluate(t.Context(), "test", []*donav1.StartRolloutRequest{r.rollout("silent")}, &donav1.EvaluateChecksRequest{})
 	if err != nil || dryRun.Results[0].Verdict != donav1.Verdict_VERDICT_MISSING {
 		t.Errorf("dry run after the data stopped: %v, %v", dryRun, err)

@@ -68,6 +68,21 @@ func send(method, url, body string) error {
 	return err
 }
 
+func startPrometheus(t *testing.T, target *httptest.Server) (url string) {
+	address, file := freeAddress(t), filepath.Join(t.TempDir(), "prometheus.yml")
+	// The interval is that of the configuration which Prometheus ships.
+	must(t, os.WriteFile(file, fmt.Appendf(nil, "scrape_configs: [{job_name: app, scrape_interval: 15s, static_configs: [{targets: [%q]}]}]", target.Listener.Addr()), 0o600))
+	run(t, "http://"+address+"/-/ready", "prometheus", "--web.listen-address="+address, "--config.file="+file, "--storage.tsdb.path="+t.TempDir())
+	return "http://" + address
+}
+
+func startVictoriaMetrics(t *testing.T) (url string) {
+	address := freeAddress(t)
+	base := "http://" + address
+	run(t, base+"/health", "victoria-metrics", "-httpListenAddr="+address, "-storageDataPath="+t.TempDir(), "-memory.allowedBytes=128MB")
+	return base
+}
+
 const exposition = "error_ratio{variant=%q,pod=%q} %v"
 
 func TestPrometheus(t *testing.T) {
@@ -75,20 +90,14 @@ func TestPrometheus(t *testing.T) {
 	var app application
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, app.samples(exposition)) }))
 	defer target.Close()
-	address, file := freeAddress(t), filepath.Join(t.TempDir(), "prometheus.yml")
-	// The interval is that of the configuration which Prometheus ships.
-	must(t, os.WriteFile(file, fmt.Appendf(nil, "scrape_configs: [{job_name: app, scrape_interval: 15s, static_configs: [{targets: [%q]}]}]", target.Listener.Addr()), 0o600))
-	run(t, "http://"+address+"/-/ready", "prometheus", "--web.listen-address="+address, "--config.file="+file, "--storage.tsdb.path="+t.TempDir())
-	r := start(t, "Prometheus", "http://"+address, nil)
+	r := start(t, "Prometheus", startPrometheus(t, target), nil)
 	testwait.Eventually(t, func() error { return r.check("good", "PASS 0.01 0 of 2 series") })
 	r.rollOut(&app)
 }
 
 func TestVictoriaMetrics(t *testing.T) {
 	t.Parallel()
-	address := freeAddress(t)
-	base := "http://" + address
-	run(t, base+"/health", "victoria-metrics", "-httpListenAddr="+address, "-storageDataPath="+t.TempDir(), "-memory.allowedBytes=128MB")
+	base := startVictoriaMetrics(t)
 	var app application
 	app.push(t, base+"/api/v1/import/prometheus", exposition)
 	r := start(t, "VictoriaMetrics", base, nil)
