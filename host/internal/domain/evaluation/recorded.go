@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/querylint"
@@ -34,10 +33,8 @@ func (s *Service) inputs(ctx context.Context, spec *donav1.StartRolloutRequest) 
 		if err != nil || len(requests) == 0 || requests[0].RolloutId != betweenRollouts {
 			return err
 		}
-		if records, err = s.Rollouts.Records(tx, spec.Service); refusal.Is(err, refusal.NotFound) {
-			return nil
-		}
-		return err
+		records, _ = s.Rollouts.Records(tx, spec.Service) // a new service or a corrupt history must not prevent a trial
+		return nil
 	})
 	step := healthyStep(records, comparison.Selected(spec))
 	for _, req := range requests {
