@@ -220,5 +220,6 @@ func TestClusterPlugins(t *testing.T) {
 	}
 	dona(1, "plugin reload my-check --host "+b.GRPC, "stopped until their key is in")
 	systest.Must(t, os.WriteFile(b.Config, config, 0o600))
-	dona(0, "plugin reload my-check --host "+b.GRPC, bothHosts("ok +0.1.0"))
+	dona(0, "plugin reload my-check --host "+b.GRPC, bothHosts("ok")) // its process starts on first use
+	await(0, "plugin list", `(my-check +analysis +0.1.0 +0.3.0 +host/\S+ +ok +0.1.0.*\n){2}`)
 }
