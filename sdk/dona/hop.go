@@ -46,6 +46,7 @@ type hop struct {
 	visit   *visit                    // set by sendSticky, which makes the first pick
 
 	serviceTimeout, noUploadTimeout bool // as in IngressConfig
+	monitor                         bool // a scrape or a probe
 
 	// Results of send.
 	endpoint     Endpoint // of the last attempt
@@ -83,7 +84,11 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 	if h.serviceTimeout {
 		h.timeout = cmp.Or(h.service.ingress.Load().timeout, h.timeout)
 	}
-	h.tryStandby(req, &a.pick)
+	if h.monitor {
+		h.avoidCanary(req, &a.pick)
+	} else {
+		h.tryStandby(req, &a.pick)
+	}
 	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint
 		h.flagged, h.compared = a.pick.Decision.Flag != "", a.pick.assigned.purpose == forComparison

@@ -222,7 +222,7 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	if !first {
 		return result
 	}
-	if a.isCopy {
+	if a.isCopy || a.hop.monitor {
 		a.pick.Cancel()
 	} else {
 		a.report(result, a.sample(how == flight.Completed))

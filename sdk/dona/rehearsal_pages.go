@@ -42,7 +42,7 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 	if settings == nil || h.flagged || h.triedStandby {
 		return resp, nil
 	}
-	if !isRead(req) || !state.sampler.selects() {
+	if h.monitor || !isRead(req) || !state.sampler.selects() {
 		return resp, nil
 	}
 	state.once.Do(func() {

@@ -20,6 +20,9 @@ import (
 const statusClientClosed = 499
 
 func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
+	if s.membership != nil && s.membership.answerOwnScrape(rw, r) {
+		return
+	}
 	var w *response
 	if own, ok := rw.(*http1Response); ok && r.ContentLength == 0 { // an upload can outlive its request
 		w = &own.record
@@ -29,7 +32,7 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 	*w = response{ResponseWriter: rw, server: s, request: r, start: time.Now(), grpc: ingress.IsGRPC(r)}
 	defer w.finish()
 	if s.membership != nil {
-		s.membership.requested.set()
+		w.fromMonitor = s.membership.noteRequest(r)
 	}
 	// A gRPC stream may be quiet for long and has no meaningful total size.
 	if r.ContentLength != 0 && !w.grpc {
@@ -89,6 +92,7 @@ type response struct {
 	grpc    bool
 	start   time.Time
 
+	fromMonitor bool  // a scrape or a probe of a joined listener
 	headerBytes int64 // counted in Server.headerBytes
 
 	result   dona.IngressResult

@@ -37,6 +37,8 @@ const (
 type membership struct {
 	listener                      *net.TCPListener
 	confirmed, requested, reached moment
+	used                          moment // like requested, but without scrapes and probes
+	probePaths                    atomic.Pointer[[]string]
 }
 
 // A moment is the time of the latest occurrence of something. It is safe for concurrent use.
@@ -129,7 +131,8 @@ func (s *Server) serveJoinStatus(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has(joinapi.Joined) {
 		m.confirmed.set()
 	}
-	status := joinapi.Status{Port: int32(m.listener.Addr().(*net.TCPAddr).Port), Used: m.requested.within(joinLease)}
+	m.setProbePaths(r.URL.Query()[joinapi.Probe])
+	status := joinapi.Status{Port: int32(m.listener.Addr().(*net.TCPAddr).Port), Used: m.used.within(joinLease)}
 	switch routes := service.Status(); {
 	case s.unready.Load():
 		status.Problem = "it is shutting down"

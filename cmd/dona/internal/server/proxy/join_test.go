@@ -53,3 +53,31 @@ func TestJoinedListener(t *testing.T) {
 	check("web", "shutting down")
 	call()
 }
+
+func TestJoinedListenerAndMonitors(t *testing.T) {
+	_, p := proxyTo(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = fmt.Fprint(w, "app") }, "--join=web=127.0.0.1:0")
+	check := func() (status joinapi.Status) {
+		t.Helper()
+		body := p.admin(joinapi.Path + "web?probe=/healthz&probe=/")
+		systest.Must(t, json.Unmarshal([]byte(strings.TrimPrefix(body, "200 ")), &status))
+		return status
+	}
+	systest.Until(t, "routes", func() bool { return check().Problem == "" })
+	joined := &process{t: t, Listen: fmt.Sprint("127.0.0.1:", check().Port)}
+	get := func(path, host, header string) string {
+		t.Helper()
+		conn := joined.send("GET " + path + " HTTP/1.1\r\nHost: " + host + "\r\n" + header + "\r\n\r\n")
+		defer conn.Close()
+		return summary(http.ReadResponse(bufio.NewReader(conn), nil)) //nolint:bodyclose // summary closes it
+	}
+	const scrape, user = "X-Prometheus-Scrape-Timeout-Seconds: 10", "User-Agent: curl/8"
+	equal(t, "a scrape of the proxy", strings.TrimSpace(get("/metrics", joined.Listen, scrape)), "200")
+	equal(t, "a scrape of the Service", get("/metrics", "web.shop:8080", scrape), "200 app")
+	equal(t, "a scrape of the cluster IP", get("/metrics", strings.Replace(joined.Listen, "127.0.0.1", "192.0.2.1", 1), scrape), "200 app")
+	equal(t, "the probe's path", get("/healthz", joined.Listen, user), "200 app")
+	equal(t, "a health checker", get("/", joined.Listen, "User-Agent: ELB-HealthChecker/2.0"), "200 app")
+	equal(t, "used by monitors alone", check().Used, false)
+	systest.Until(t, "a user's request to count, although a probe has its path", func() bool {
+		return get("/", joined.Listen, user) == "200 app" && check().Used
+	})
+}
