@@ -22,7 +22,7 @@ export GOLANGCI_LINT_CACHE := $(or $(LINT_CACHE),$(CURDIR)/$(CACHE)/golangci-lin
 
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
-KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik
+KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
 COMPAT_TOOLS := curl helm ip openssl pebble prometheus redis-server unshare
 DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
 SETUP_TOOLS := curl dbus-daemon git gunicorn ip openssl pebble python3-django setpriv systemd-analyze

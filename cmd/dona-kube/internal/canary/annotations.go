@@ -146,8 +146,9 @@ func (w workload) approvalCommand(r *donav1.RolloutStatus) string {
 	return w.annotateCommand(approveKey, fmt.Sprint(r.StepIndex+1))
 }
 
-// withKubectlAdvice replaces the host's command for accepting a difference.
+// withKubectlAdvice replaces the host's advice with what an annotation can do.
 func (w workload) withKubectlAdvice(text string, r *donav1.RolloutStatus) string {
+	text = strings.Replace(text, "set no_traffic with gate: compare", "add no_traffic: true to the annotation "+settingsKey, 1)
 	command := fmt.Sprintf("dona rollout accept %s --variant %s", w.service, w.replicaSets[0].variant())
 	if r.GetDifference() == "" { // the verdict is that of an earlier rollout
 		retry := fmt.Sprintf("to try again, run: kubectl -n %s rollout restart deployment %s", w.Namespace, w.Name)

@@ -15,7 +15,6 @@ func TestAnnotations(t *testing.T) {
 		want                *donav1.CanaryControl
 	}{
 		{skipKey, " app:2\n", "", &donav1.CanaryControl{Skip: true}},
-		{skipKey, "sidecar:1", "", nil},
 		{skipKey, "a", "", nil},
 		{skipKey, "true", "not a version", nil},
 		{approveKey, "b = 2", "", &donav1.CanaryControl{Approve: 2}},

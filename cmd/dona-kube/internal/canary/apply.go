@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -31,7 +32,7 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 	if apierrors.IsConflict(failure) {
 		return nil
 	}
-	saved := failure == nil
+	saved, saveErr := failure == nil, failure
 	note := func(err error) {
 		if !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) { // the next pass sees the change
 			failure = cmp.Or(failure, err)
@@ -54,6 +55,9 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 		}
 		if saved && p.event.reason != "" {
 			note(c.announce(ctx, w, p.event, ""))
+		} else if p.event.reason != "" {
+			unsaved := event{corev1.EventTypeWarning, "RecordFailed", "cannot record the state of the update, which may delay it: " + clip(saveErr.Error())}
+			note(c.announceOnce(ctx, w, notice{unsaved, unsaved.reason}))
 		}
 		for _, n := range p.notices {
 			note(c.announceOnce(ctx, w, n))
@@ -69,11 +73,18 @@ func (c *Controller) apply(ctx context.Context, configMap *corev1.ConfigMap, wor
 // older than those of the replica that wrote the ConfigMap.
 func (c *Controller) saveRecords(ctx context.Context, configMap *corev1.ConfigMap, workloads []workload, plans []plan) error {
 	records, revisions := map[string]string{}, map[types.UID]int{}
+	templates := map[string]string{}
+	savedTemplates := maps.Clone(configMap.Annotations)
+	maps.DeleteFunc(savedTemplates, func(key, _ string) bool { return !strings.HasPrefix(key, templatesPrefix) })
+	upToDate := func() bool { return maps.Equal(records, configMap.Data) && maps.Equal(templates, savedTemplates) }
 	for i, w := range workloads {
 		maps.Copy(records, plans[i].records)
+		if len(plans[i].templates) > 0 {
+			templates[templatesPrefix+string(w.UID)] = strings.Join(plans[i].templates, " ")
+		}
 		revisions[w.UID] = w.replicaSets[0].revision()
 	}
-	if maps.Equal(records, configMap.Data) {
+	if upToDate() {
 		return nil
 	} else if configMap.Name == "" {
 		return errors.New("the ConfigMap " + configMapName + " is missing; upgrade the chart to create it")
@@ -87,22 +98,32 @@ func (c *Controller) saveRecords(ctx context.Context, configMap *corev1.ConfigMa
 			return apierrors.NewConflict(appsv1.Resource("replicasets"), r.Name, errors.New("its revision is not cached yet"))
 		} else if record := configMap.Data[r.Name]; !cached && record != "" && owner(&r) != "" {
 			records[r.Name] = record
+			if key := templatesPrefix + string(owner(&r)); savedTemplates[key] != "" {
+				templates[key] = savedTemplates[key]
+			}
 			if note := configMap.Data[noteKey(&r)]; note != "" {
 				records[noteKey(&r)] = note
 			}
 		}
 	}
-	if maps.Equal(records, configMap.Data) {
+	if upToDate() {
 		return nil
 	}
-	data := object{}
-	for key := range configMap.Data {
-		data[key] = nil
+	metadata := unchanged(configMap)
+	metadata["annotations"] = replacement(savedTemplates, templates)
+	return patch(ctx, c.core, configMap, "configmaps", "", object{"metadata": metadata, "data": replacement(configMap.Data, records)})
+}
+
+// replacement returns the patch that turns one map into another.
+func replacement(from, to map[string]string) object {
+	change := object{}
+	for key := range from {
+		change[key] = nil
 	}
-	for key, value := range records {
-		data[key] = value
+	for key, value := range to {
+		change[key] = value
 	}
-	return patch(ctx, c.core, configMap, "configmaps", "", object{"metadata": unchanged(configMap), "data": data})
+	return change
 }
 
 // unchanged is the metadata that makes a patch conditional.

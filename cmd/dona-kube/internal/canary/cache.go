@@ -24,7 +24,12 @@ import (
 const (
 	fingerprintKey = "fingerprint"
 	imageKey       = "image"
+	portsKey       = "ports"
+	probesKey      = "probes"
 )
+
+// maxProbePathBytes limits what the proxies get with each check.
+const maxProbePathBytes = 256
 
 // watch starts a trimmed cache of a resource, which wakes the controller on each change.
 func (c *Controller) watch(ctx context.Context, client *rest.RESTClient, namespace, resource string, object runtime.Object, filter metav1.ListOptions) cache.SharedInformer {
@@ -59,7 +64,7 @@ func (c *Controller) trim(object any) {
 	case *corev1.Pod:
 		o.Labels, o.Annotations, o.Spec = nil, nil, corev1.PodSpec{NodeName: o.Spec.NodeName, ReadinessGates: o.Spec.ReadinessGates}
 		all := slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses)
-		o.Status = corev1.PodStatus{Phase: o.Status.Phase, Conditions: o.Status.Conditions}
+		o.Status = corev1.PodStatus{Phase: o.Status.Phase, PodIP: o.Status.PodIP, Conditions: o.Status.Conditions}
 		for _, s := range all {
 			if s.RestartCount > 0 || s.State.Waiting != nil {
 				o.Status.ContainerStatuses = append(o.Status.ContainerStatuses, corev1.ContainerStatus{
@@ -77,6 +82,7 @@ func (c *Controller) trim(object any) {
 			o.Annotations = map[string]string{
 				revisionKey: o.Annotations[revisionKey], historyKey: o.Annotations[historyKey],
 				imageKey: images(t), fingerprintKey: fingerprint(t.DeepCopy(), c.variantLabel),
+				portsKey: declaredPorts(t), probesKey: probePaths(t),
 			}
 			t.Annotations, t.Spec = nil, corev1.PodSpec{ReadinessGates: t.Spec.ReadinessGates}
 		}
@@ -90,6 +96,33 @@ func images(t *corev1.PodTemplateSpec) string {
 	}
 	quoted := fmt.Sprintf("%+q", strings.Join(all, ", ")) // Kubernetes accepts any text
 	return quoted[1:min(len(quoted)-1, limits.SyncTextBytes)]
+}
+
+// declaredPorts returns the names and numbers of the TCP ports, separated by spaces.
+func declaredPorts(t *corev1.PodTemplateSpec) string {
+	var all []string
+	for _, container := range slices.Concat(t.Spec.InitContainers, t.Spec.Containers) {
+		for _, port := range container.Ports {
+			if port.Protocol == corev1.ProtocolTCP {
+				all = append(all, port.Name, fmt.Sprint(port.ContainerPort))
+			}
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+// probePaths returns the paths of the HTTP probes without their queries, separated by spaces.
+func probePaths(t *corev1.PodTemplateSpec) string {
+	var all []string
+	for _, container := range slices.Concat(t.Spec.InitContainers, t.Spec.Containers) {
+		for _, probe := range []*corev1.Probe{container.ReadinessProbe, container.LivenessProbe, container.StartupProbe} {
+			if probe != nil && probe.HTTPGet != nil && len(probe.HTTPGet.Path) <= maxProbePathBytes {
+				path, _, _ := strings.Cut(probe.HTTPGet.Path, "?")
+				all = append(all, "/"+strings.TrimPrefix(path, "/"))
+			}
+		}
+	}
+	return strings.Join(all, " ")
 }
 
 // fingerprint is equal for templates that differ only by a restart or by opting in. It changes t.

@@ -45,6 +45,7 @@ type Controller struct {
 	bindings     discovery.Bindings
 	variantLabel string
 	index        *discovery.Index
+	network      *clusterNetwork
 	log          *slog.Logger
 
 	changed, requested chan struct{}
@@ -65,9 +66,11 @@ func New(config *rest.Config, bindings discovery.Bindings, variantLabel string, 
 	for _, name := range bindings.Namespaces() {
 		index.SetGated(name, nil)
 	}
+	changed := make(chan struct{}, 1)
 	return &Controller{
 		core: core, apps: apps, bindings: bindings, variantLabel: variantLabel, index: index, log: log,
-		changed: make(chan struct{}, 1), requested: make(chan struct{}, 1), posted: utilcache.NewExpiring(),
+		changed: changed, requested: make(chan struct{}, 1), posted: utilcache.NewExpiring(),
+		network: &clusterNetwork{index: index, changed: changed, ports: map[podPort]*portState{}},
 	}, cmp.Or(coreErr, appsErr)
 }
 
@@ -122,6 +125,7 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 			}
 			host := answers[w.key()]
 			w.proxies, w.removable, w.undiscovered = c.Join.Status(name, w.service), c.RemoveRolledBack, skipped[w.service]
+			w.cutOff = w.unreachableStable(c.network)
 			plans[i] = decide(w, host, time.Now())
 			targets[w.service] = plans[i].target
 			if maps.Copy(endpoints, plans[i].endpoints); plans[i].request != nil {
@@ -147,6 +151,7 @@ func (c *Controller) reconcile(ctx context.Context, namespaces []namespace, read
 			}
 		})
 	}
+	c.network.forgetUnused()
 	for writes.Wait(); len(failures) > 0; {
 		problems = append(problems, <-failures)
 	}

@@ -26,6 +26,7 @@ const (
 
 	// Values under a noteKey, for the current ReplicaSet.
 	noteReleased    = "released after a rollback"
+	noteCutOff      = "released after a rollback, for lack of reachable stable pods"
 	noteUnavailable = "held with maxUnavailable " // followed by a percentage that rounded down to 0
 )
 
@@ -34,7 +35,8 @@ func noteKey(r metav1.Object) string { return "note_" + string(r.GetUID()) }
 
 const (
 	notAutomatic  = "its service has no automatic rollouts; set rollout.auto with dona apply"
-	stableDeleted = "it was rolled back, but Kubernetes has deleted the stable ReplicaSet; apply a good version, and set revisionHistoryLimit above 0"
+	stableDeleted = "it was rolled back, but Kubernetes has deleted the stable ReplicaSet; apply a good version, and set revisionHistoryLimit to at least the number of updates that may fail in a row"
+	stableCutOff  = "it was rolled back, but its Service stopped reaching the stable pods; apply a good version, or revert both the Service and the template"
 )
 
 // An answer is the host's latest response for a workload.
@@ -57,6 +59,7 @@ func (a answer) statusOf(request *donav1.SyncVariantsRequest) *donav1.VariantSta
 // A plan is the desired state of a workload, and the writes that lead to it.
 type plan struct {
 	records      map[string]string
+	templates    []string
 	event        event // describes the change of records
 	notices      []notice
 	open, remove []pod
@@ -78,7 +81,7 @@ type resize struct {
 // decide is a pure function. It never removes a stable pod, and without a status
 // from the host it neither promotes nor rejects a canary.
 func decide(w workload, host answer, now time.Time) plan {
-	p := plan{records: map[string]string{}, endpoints: map[string]discovery.GatedPod{}}
+	p := plan{records: map[string]string{}, templates: w.stableTemplates(), endpoints: map[string]discovery.GatedPod{}}
 	current, stable := w.replicaSets[0], w.earlierStable()
 	for _, r := range stable {
 		p.records[r.Name] = recordStable
@@ -101,12 +104,16 @@ func decide(w workload, host answer, now time.Time) plan {
 	if record != recordStable && record != "" && w.settled() {
 		p.scale, p.remove = w.restore(stable), w.rolledBackPods(record, stable, status, now)
 		p.condition, p.notices = w.progress(record, status, now)
+		for _, advice := range w.advice(record, stable) {
+			p.notices = append(p.notices, notice{advice, advice.message})
+		}
 	}
 	if len(p.scale) == 0 {
 		p.scale = w.retryDenied()
 	}
 	if record == recordHeld {
-		p.target = join.Target{Services: w.selectedBy, Running: status.GetRollout().GetTrafficBasisPoints() > 0}
+		probes := slices.Compact(slices.Sorted(slices.Values(append(current.probePaths(), stable[0].probePaths()...))))
+		p.target = join.Target{Services: w.selectedBy, Probes: probes, Running: status.GetRollout().GetTrafficBasisPoints() > 0}
 	}
 	p.problem = w.report(record, stable, status)
 	for _, warning := range w.warnings(record, stable, status) {
@@ -130,18 +137,6 @@ func decide(w workload, host answer, now time.Time) plan {
 	return p
 }
 
-// earlierStable lists the stable ReplicaSets other than the current one, newest first. One
-// that was undone is left out once it is empty, so that returning to it starts a canary.
-func (w workload) earlierStable() (stable []replicaSet) {
-	newest := slices.IndexFunc(w.replicaSets, replicaSet.stable)
-	for i, r := range w.replicaSets {
-		if i > 0 && r.stable() && (i == newest || r.size() > 0 || r.firstRevision() < w.replicaSets[newest].firstRevision()) {
-			stable = append(stable, r)
-		}
-	}
-	return stable
-}
-
 // isRetry reports whether the current ReplicaSet is only a restart of one that was never released.
 func (w workload) isRetry() bool {
 	all := w.replicaSets
@@ -151,8 +146,12 @@ func (w workload) isRetry() bool {
 // note returns what else must be remembered about the current ReplicaSet.
 func (w workload) note(record string, stable []replicaSet) string {
 	switch current := w.replicaSets[0]; {
-	case record == recordStable && (current.note == noteReleased || len(stable) == 0 && isRejected(current.record)):
+	case record == recordStable && (current.note == noteReleased || current.note == noteCutOff):
+		return current.note
+	case record == recordStable && isRejected(current.record) && len(stable) == 0:
 		return noteReleased
+	case record == recordStable && isRejected(current.record) && w.cutOff != "":
+		return noteCutOff
 	case record == recordStable, record == "":
 		return ""
 	case !w.settled():
@@ -172,7 +171,9 @@ func (w workload) strategyNote() string {
 
 func isRejected(record string) bool { return strings.HasPrefix(record, recordRejected) }
 
-// verdict returns the record of the current ReplicaSet, and the event if that is a change.
+// verdict returns the record of the current ReplicaSet, and the event if that is a change. It holds
+// an update only while that protects a stable version that the Service reaches, and never holds a
+// return to a stable template.
 func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 	current := w.replicaSets[0]
 	name, isNew := current.describe(), current.record == "" && !w.unrecorded
@@ -192,9 +193,16 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 	case isNew && !w.isRetry() && w.problem != "":
 		return skip(corev1.EventTypeWarning, w.problem)
 	case len(stable) == 0, isNew && !w.isRetry() && !slices.ContainsFunc(stable, replicaSet.serves):
-		return skip(corev1.EventTypeNormal, "no stable pod is running")
-	case current.Annotations[fingerprintKey] == stable[0].Annotations[fingerprintKey]:
+		if current.record == recordHeld || slices.ContainsFunc(stable, replicaSet.hasReplicas) {
+			return skip(corev1.EventTypeWarning, "no stable pod is running")
+		}
+		return skip(corev1.EventTypeNormal, "no stable pod is running") // a first deploy, or no replicas
+	case current.template() == stable[0].template():
 		return skip(corev1.EventTypeNormal, "it is a restart of the stable version")
+	case slices.Contains(w.stableTemplates(), current.template()):
+		return skip(corev1.EventTypeNormal, "it is a return to an earlier stable version")
+	case w.settled() && w.cutOff != "":
+		return skip(corev1.EventTypeWarning, "no stable pod is running behind the Service: "+w.cutOff)
 	}
 	record, e := recordHeld, event{corev1.EventTypeNormal, "CanaryStarted", name + " is held until its rollout ends"}
 	request := w.request(stable[0], &current)

@@ -62,7 +62,7 @@ func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNode
 		// Discovery skips the pods of other Deployments, because they have no variant.
 		published := managed || d.Spec.Template.Labels[c.variantLabel] != "" && ptr.Deref(d.Spec.Replicas, 1) > 0
 		for _, s := range services {
-			if !selects(s, d) {
+			if !selects(s, d.Spec.Template) {
 				continue
 			}
 			w.leak = cmp.Or(w.leak, leak(s))
@@ -87,7 +87,9 @@ func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNode
 			w.problem = "it belongs to several services: " + strings.Join(w.services, ", ")
 		default:
 			w.service = w.services[0]
+			w.exposedBy = slices.DeleteFunc(slices.Clone(services), func(s *corev1.Service) bool { return s.Labels[discovery.ServiceLabel] != w.service })
 		}
+		w.savedTemplates = strings.Fields(records.Annotations[templatesPrefix+string(d.UID)])
 		all = append(all, w)
 	}
 	return all

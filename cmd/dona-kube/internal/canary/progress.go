@@ -38,6 +38,7 @@ type activity struct {
 	detail   string
 	waiting  bool
 	problem  bool // it needs attention
+	lasting  bool // the wait is known not to be brief
 }
 
 // progress returns the Progressing condition if it has to change, and the notices about a held canary.
@@ -59,7 +60,8 @@ func (w workload) progress(record string, status *donav1.VariantStatus, now time
 		if !w.Spec.Paused {
 			next = w.heldCondition(old, a, status, now)
 		}
-		if !a.waiting || age >= briefWait || status.Rollout.GetAwaitingApproval() || next.Status == corev1.ConditionFalse {
+		lasting := a.lasting || age >= briefWait || status.Rollout.GetAwaitingApproval()
+		if !a.waiting || lasting || next.Status == corev1.ConditionFalse {
 			notices = append(notices, a.notice(name))
 		}
 	case strings.Contains(old.Message, notStarted), strings.Contains(old.Message, stalled):
@@ -126,7 +128,9 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 		a.headline = "an operator paused " + step
 	case !slices.ContainsFunc(w.replicaSets[0].pods, pod.healthy):
 		a.headline = "no canary pod is running"
-	case w.proxies.Problem != "":
+	case w.getsNoRequests(r):
+		return w.idleActivity(r)
+	case w.joinProblem(r) != "":
 		a.headline, a.detail, a.problem = "no proxy is in its Service", w.proxies.Problem, true
 	case r.GetState() == donav1.RolloutStatus_STATE_HOLDING:
 		a.headline, a.detail, a.problem = step+" lacks evidence", w.missing(r), true
@@ -175,9 +179,9 @@ func (w workload) missing(r *donav1.RolloutStatus) (text string) {
 	if r.GetState() != donav1.RolloutStatus_STATE_HOLDING {
 		return clip(text)
 	}
-	text = clip(cmp.Or(text, r.Reason))
+	text = clip(cmp.Or(text, w.withKubectlAdvice(r.Reason, r)))
 	if r.CanaryRequests == 0 && r.RequestsNeeded > 0 && !w.proxies.Enabled {
-		return sentences(text, "to use the Service's own traffic, set services."+w.service+".join in Dodona's chart")
+		return sentences(text, w.joinAdvice())
 	}
 	return text
 }
@@ -199,6 +203,8 @@ func (w workload) report(record string, stable []replicaSet, status *donav1.Vari
 	case !current.gated():
 	case current.note == noteReleased:
 		return current.describe() + " serves: " + stableDeleted
+	case current.note == noteCutOff:
+		return current.describe() + " serves: " + stableCutOff
 	case status.GetState() == donav1.VariantStatus_STATE_QUARANTINED:
 		return current.describe() + " was rolled back after its promotion; revert the template or run kubectl rollout undo"
 	case setting != "":
@@ -206,7 +212,7 @@ func (w workload) report(record string, stable []replicaSet, status *donav1.Vari
 	case status != nil && !status.Automatic:
 		return "updates get no canary: " + notAutomatic
 	default:
-		return cmp.Or(w.leak, w.proxies.Problem)
+		return cmp.Or(w.leak, w.joinProblem(status.GetRollout()))
 	}
 	return ""
 }

@@ -31,7 +31,11 @@ type workload struct {
 	problem     string       // why a canary would be ineffective
 	unrecorded  bool         // the ConfigMap is missing, so a version without a record may not be new
 
+	savedTemplates []string // the stable ones, as the ConfigMap lists them
+
 	selectedBy   []*corev1.Service // the Services with the label of one of services
+	exposedBy    []*corev1.Service // the Services with the label of service, whatever they select
+	cutOff       string            // why those reach the current ReplicaSet, but no stable one
 	leak         string            // how canary pods may get requests that Dodona does not route
 	proxies      join.Status
 	removable    bool   // rolled-back pods are not replaced
@@ -91,8 +95,8 @@ func (w workload) limits() (surge, unavailable int32) {
 	return surge, unavailable
 }
 
-func selects(s *corev1.Service, d *appsv1.Deployment) bool {
-	return len(s.Spec.Selector) > 0 && labels.ValidatedSetSelector(s.Spec.Selector).Matches(labels.Set(d.Spec.Template.Labels))
+func selects(s *corev1.Service, t corev1.PodTemplateSpec) bool {
+	return len(s.Spec.Selector) > 0 && labels.ValidatedSetSelector(s.Spec.Selector).Matches(labels.Set(t.Labels))
 }
 
 // leak names the setting with which a Service sends traffic to pods that are not ready.
@@ -108,6 +112,8 @@ func leak(s *corev1.Service) string {
 }
 
 func (r replicaSet) size() int32 { return ptr.Deref(r.Spec.Replicas, 1) }
+
+func (r replicaSet) hasReplicas() bool { return r.size() > 0 }
 
 func (r replicaSet) gated() bool { return hasGate(&r.Spec.Template.Spec) }
 
@@ -136,9 +142,10 @@ func (r replicaSet) stable() bool {
 
 // serves also reads the ReplicaSet, because the pod cache may lag behind it.
 func (r replicaSet) serves() bool {
-	running := slices.ContainsFunc(r.pods, func(p pod) bool { return p.active() && p.is(corev1.ContainersReady) })
-	return r.size() > 0 && (running || r.Status.ReadyReplicas > 0)
+	return r.size() > 0 && (slices.ContainsFunc(r.pods, pod.running) || r.Status.ReadyReplicas > 0)
 }
+
+func (r replicaSet) probePaths() []string { return strings.Fields(r.Annotations[probesKey]) }
 
 func (p pod) is(condition corev1.PodConditionType) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == condition && c.Status == corev1.ConditionTrue })
@@ -147,6 +154,8 @@ func (p pod) is(condition corev1.PodConditionType) bool {
 func (p pod) active() bool {
 	return p.DeletionTimestamp == nil && p.Status.Phase != corev1.PodFailed && p.Status.Phase != corev1.PodSucceeded
 }
+
+func (p pod) running() bool { return p.active() && p.is(corev1.ContainersReady) }
 
 func (p pod) closed() bool { return hasGate(&p.Spec) && !p.is(gate) }
 

@@ -1,5 +1,12 @@
 package discovery
 
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
 // A GatedPod adds what an EndpointSlice does not show about a pod with the canary gate.
 type GatedPod struct {
 	Variant   string
@@ -58,5 +65,19 @@ func (x *Index) SkippedServices(namespace string) map[string]string {
 			break
 		}
 	}
+	for key, p := range x.skipped {
+		conflicts := errors.Is(p.cause, errPortConflict) && time.Since(p.since) >= reportAfter
+		if conflicts && p.namespace == namespace && problems[key.Service] == "" {
+			problems[key.Service] = fmt.Sprintf("new pods are skipped: several Services with the label %s=%s select them with different ports; keep the label on one of them",
+				ServiceLabel, key.Service)
+		}
+	}
 	return problems
+}
+
+// MayList reports whether a pod is in an EndpointSlice of a service, or that is not known.
+func (x *Index) MayList(service, uid string) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return !x.synced || slices.ContainsFunc(x.slicesOf[uid], func(name string) bool { return x.slices[name].service == service })
 }

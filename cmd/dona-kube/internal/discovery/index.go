@@ -51,9 +51,12 @@ type pod struct {
 }
 
 type skippedPod struct {
-	problem string
-	since   time.Time
+	namespace, name string
+	cause           error
+	since           time.Time
 }
+
+var errPortConflict = errors.New("several Services select it with different ports")
 
 // NewIndex returns an empty index that takes variants from the given pod label.
 func NewIndex(bindings Bindings, variantLabel string) *Index {
@@ -184,7 +187,7 @@ func (x *Index) Endpoint(key publish.Key, published *donav1.SyncedEndpoint) *don
 	}
 	endpoint, err := x.join(key.ID, members, published)
 	if err != nil {
-		x.skipped[key] = skippedPod{fmt.Sprintf("Pod %s/%s of service %s: %v", members[0].namespace, members[0].pod, key.Service, err), since}
+		x.skipped[key] = skippedPod{members[0].namespace, members[0].pod, err, since}
 	}
 	return endpoint
 }
@@ -199,7 +202,7 @@ func (x *Index) join(uid string, members []member, published *donav1.SyncedEndpo
 			m.ip = other.ip
 		}
 		if other.port != m.port {
-			m.port, problem = 0, errors.New("several Services select it with different ports")
+			m.port, problem = 0, errPortConflict
 		}
 	}
 	if previous, err := netip.ParseAddrPort(published.GetAddress()); err == nil && m.port == 0 {
@@ -241,9 +244,9 @@ func (x *Index) Problems() (problems []string) {
 			services[s.problem] = true
 		}
 	}
-	for _, p := range x.skipped {
+	for key, p := range x.skipped {
 		if time.Since(p.since) >= reportAfter {
-			pods[p.problem] = true
+			pods[fmt.Sprintf("Pod %s/%s of service %s: %v", p.namespace, p.name, key.Service, p.cause)] = true
 		}
 	}
 	return slices.Concat(problems, x.gatedProblems, slices.Sorted(maps.Keys(services)), slices.Sorted(maps.Keys(pods)))

@@ -38,6 +38,15 @@ var rows = map[string]func(app){
 	"eviction": testEviction,
 	"silent":   testSilentNode,
 	"hpa":      testAutoscaler,
+	"history":  testHistoryLimit,
+	"metrics": func(a app) {
+		a.deploy()
+		a.create("namespaces/metrics/services", "{metadata: {name: metrics, labels: {dodona/service: metrics}}, spec: {selector: {app: web}, ports: [{port: 9090}]}}")
+		a.setImage("v2")
+		a.awaitEvent("keep the label on one of them")
+		a.patch("namespaces/metrics/services/metrics", `{"metadata": {"labels": null}}`)
+		a.awaitCanary("v2")
+	},
 	"deadline": func(a app) {
 		a.startCanary("replicas: 4", "replicas: 1\n  progressDeadlineSeconds: 9")
 		defer a.keepReady(1)()
@@ -139,7 +148,8 @@ var rows = map[string]func(app){
 		a.awaitFailure("requested by the test")
 		a.scale(8)
 		a.awaitPods(`v1 6/6, v2 0/\d`)
-		a.awaitEvents("RolledBack Skipped Started")
+		a.awaitEvent("only 6 of 8 pods serve")
+		a.awaitEvents("RolledBack Skipped StableAtRisk Started")
 	},
 	"no-history": func(a app) {
 		a.startCanary("replicas: 4", "replicas: 4\n  revisionHistoryLimit: 0")

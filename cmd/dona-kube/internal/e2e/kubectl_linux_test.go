@@ -62,6 +62,7 @@ func testAnnotations(a app) {
 	a.awaitEvent("it is named in dodona/skip-canary")
 	a.edit(`{"template": {"metadata": {"annotations": {"config": "2"}}}}`) // the same image, so the annotations are outdated
 	a.awaitCanary("v3")
+	a.awaitEvent("dodona/skip-canary: it has no effect")
 	a.awaitAlarm("")
 	if entries := a.audit(a.name, "annotation"); len(entries) != 3 {
 		a.Errorf("want two approvals and a skip in the audit log, got %v", entries)
@@ -74,6 +75,7 @@ func testNoRequests(a app) {
 	a.setImage("v2")
 	a.awaitFailure("no caller reports requests")
 	a.awaitEvent("set services.unused.join")
+	a.awaitEvent("add no_traffic: true to the annotation dodona/rollout")
 	a.awaitPods("v1 4/4, v2 0/1")
 }
 

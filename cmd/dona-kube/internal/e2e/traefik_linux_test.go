@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -51,7 +52,7 @@ type edge struct {
 // startEdge binds a service to each namespace. The proxies join those of joined, and their main
 // listener serves the service fixed.
 func startEdge(t *testing.T, joined []string, others ...string) *edge {
-	for _, tool := range []string{"kubectl", "traefik"} {
+	for _, tool := range []string{"kubectl", "traefik", "victoria-metrics"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skip("missing tool: " + tool)
 		}
@@ -101,16 +102,23 @@ func (c *cluster) startTraefik() {
 		--entrypoints.web.address=127.0.0.1:8000 --providers.kubernetesingress --providers.kubernetesgateway`)...)
 }
 
-// servePods responds with a pod's image tag. A numeric tag is also the status.
+// servePods responds with a pod's image tag. A numeric tag is also the status, and the tag flaky
+// fails every third request except for metrics and probes.
 func (a app) servePods() {
 	listener, err := net.Listen("tcp", ":8081")
 	a.check(err)
+	var flakyRequests atomic.Int64
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		tag, _ := a.kubelet.tags.Load(r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).IP.String())
-		if status, err := strconv.Atoi(fmt.Sprint(tag)); err == nil {
+		switch status, err := strconv.Atoi(fmt.Sprint(tag)); {
+		case r.URL.Path == "/metrics", r.URL.Path == "/healthz":
+			tag = "app_up 1\n"
+		case err == nil:
 			w.WriteHeader(status)
-		} else if tag == "hang" {
+		case tag == "hang":
 			<-r.Context().Done()
+		case tag == "flaky" && flakyRequests.Add(1)%3 == 0:
+			w.WriteHeader(http.StatusInternalServerError)
 		}
 		_, _ = fmt.Fprint(w, tag)
 	})}
@@ -130,19 +138,30 @@ func (a app) serve(perSecond float64, suffixes ...string) *traffic {
 	a.Helper()
 	a.applyVersion("v1")
 	a.awaitComplete("v1")
+	return a.sendThrough(perSecond, "v1", suffixes...)
+}
+
+// sendThrough starts the requests of serve once Traefik routes them to a version.
+func (a app) sendThrough(perSecond float64, tag string, suffixes ...string) *traffic {
+	a.Helper()
 	var hosts []string
 	for _, suffix := range suffixes {
 		hosts = append(hosts, a.name+suffix)
-		a.await("the route", func() (bool, any) {
-			for range 12 { // reaches every backend
-				if got := fetch(traefikURL, a.name+suffix); got != "200:v1" {
-					return false, got
-				}
-			}
-			return true, nil
-		})
+		a.awaitRoute(tag, suffix)
 	}
 	return a.send(perSecond, traefikURL, hosts...)
+}
+
+func (a app) awaitRoute(tag, suffix string) {
+	a.Helper()
+	a.await("the route", func() (bool, any) {
+		for range 12 { // reaches every backend
+			if got := fetch(traefikURL, a.name+suffix); got != "200:"+tag {
+				return false, got
+			}
+		}
+		return true, nil
+	})
 }
 
 const viaIngress, viaRoute = ".ingress.test", ".route.test"
@@ -180,6 +199,18 @@ var joinedRows = map[string]func(app){
 		a.awaitPods("v1 4/4")
 		a.expectResponses(requests, "200:v1")
 	},
+	"back":     testRollbackAfterRestart,
+	"port":     expectReleaseWithService("do not serve the targetPort 3000", "targetPort: 8081", "targetPort: 3000"),
+	"selector": expectReleaseWithService("does not select the stable pods", "selector: {app: web}", "selector: {app: web, tier: new}", "app: web, simulated", "app: web, tier: new, simulated"),
+	"pool":     testGoodReleaseWithPools,
+	"pool-bad": testBadReleaseWithPools,
+	"sticky": func(a app) {
+		a.applyVersion("v1")
+		a.awaitComplete("v1")
+		a.run(a.kubectl("annotate service web traefik.ingress.kubernetes.io/service.sticky.cookie=true"))
+		a.applyVersion("v2")
+		a.awaitEvent("does not stay on one pod")
+	},
 	"errors": expectRollback("500", "failed (500)", "200:v1 500:500", viaIngress),
 	"hangs":  expectRollback("hang", "Dodona rolled back", "200:v1 timeout", viaIngress, viaRoute),
 	"missing": func(a app) {
@@ -216,6 +247,7 @@ func TestBehindTraefik(t *testing.T) {
 	}
 	e := startEdge(t, slices.Collect(maps.Keys(joinedRows)), slices.Collect(maps.Keys(others))...)
 	e.serveMetrics()
+	e.startScraper("pool, pool-bad")
 	maps.Copy(others, joinedRows)
 	e.stage(t, "release", others)
 

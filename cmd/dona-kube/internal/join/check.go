@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -36,7 +37,7 @@ type proxy struct {
 
 // checkAll queries the proxies themselves, because a pod stays ready for many seconds after its
 // process or its node has failed.
-func checkAll(ctx context.Context, pods []*corev1.Pod, service string, existing []*discoveryv1.EndpointSlice) []proxy {
+func checkAll(ctx context.Context, pods []*corev1.Pod, service string, probes []string, existing []*discoveryv1.EndpointSlice) []proxy {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !ready(p) })
@@ -45,8 +46,11 @@ func checkAll(ctx context.Context, pods []*corev1.Pod, service string, existing 
 	var checks sync.WaitGroup
 	for i, pod := range pods {
 		checks.Go(func() {
-			joined := slices.ContainsFunc(existing, func(s *discoveryv1.EndpointSlice) bool { return s.Annotations[proxyKey] == pod.Name })
-			status, err := check(ctx, pod, service, joined)
+			query := url.Values{joinapi.Probe: probes}
+			if slices.ContainsFunc(existing, func(s *discoveryv1.EndpointSlice) bool { return s.Annotations[proxyKey] == pod.Name }) {
+				query.Set(joinapi.Joined, "")
+			}
+			status, err := check(ctx, pod, service, query)
 			if err != nil {
 				status.Problem = "the controller's check failed: " + err.Error()
 			}
@@ -74,16 +78,13 @@ func adminPort(p *corev1.Pod) (int32, error) {
 	return 0, errors.New("the pod has no port named " + adminPortName)
 }
 
-func check(ctx context.Context, pod *corev1.Pod, service string, joined bool) (status joinapi.Status, err error) {
+func check(ctx context.Context, pod *corev1.Pod, service string, query url.Values) (status joinapi.Status, err error) {
 	port, err := adminPort(pod)
 	if err != nil {
 		return status, err
 	}
-	url := "http://" + net.JoinHostPort(pod.Status.PodIP, fmt.Sprint(port)) + joinapi.Path + service
-	if joined {
-		url += "?" + joinapi.Joined
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	target := url.URL{Scheme: "http", Host: net.JoinHostPort(pod.Status.PodIP, fmt.Sprint(port)), Path: joinapi.Path + service, RawQuery: query.Encode()}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
 		return status, err
 	}

@@ -31,6 +31,7 @@ const (
 // A Target is a canary that is held at its gate.
 type Target struct {
 	Services []*corev1.Service // those with the Dodona service's label that select its pods
+	Probes   []string          // the paths of the pods' HTTP probes
 	Running  bool              // this replica knows that the rollout can use requests
 }
 
@@ -39,6 +40,7 @@ type Status struct {
 	Enabled bool
 	Joined  int
 	Problem string // why none has joined
+	Idle    bool   // they have been in the Service for a while, and have had no request from a user
 }
 
 // Options selects what to join.
@@ -136,7 +138,7 @@ func (c *Controller) reconcile(ctx context.Context, m *membership) {
 	var proxies []proxy
 	target := targets[m.service]
 	if len(target.Services) > 0 && (target.Running || len(existing) > 0) {
-		proxies = checkAll(ctx, discovery.Items[corev1.Pod](c.proxies), m.service, existing)
+		proxies = checkAll(ctx, discovery.Items[corev1.Pod](c.proxies), m.service, target.Probes, existing)
 	}
 	add, remove, status := m.decide(target, proxies, existing, time.Now())
 	for _, s := range remove {

@@ -16,6 +16,8 @@ const (
 	// They leave, and try again after unusedPause.
 	unusedWait  = time.Minute
 	unusedPause = 4 * time.Minute
+	// idleWait is how long they get no request before that is reported.
+	idleWait = 20 * time.Second
 
 	unusedProblem = "the proxies got no request for a minute and left the Service for four; check that it has traffic, " +
 		"that callers open new connections, and that no NetworkPolicy blocks them"
@@ -61,6 +63,8 @@ func (m *membership) decide(target Target, proxies []proxy, existing []*discover
 			add, m.lastSeen[name] = append(add, s), now
 		}
 	}
+	joinedLongEnough := !m.joinedSince.IsZero() && now.Sub(m.joinedSince) >= idleWait
+	status.Idle = !m.used && (joinedLongEnough || !m.pausedUntil.IsZero())
 	if status.Joined = len(joined); status.Joined == 0 {
 		status.Problem = cmp.Or(problem, m.writeProblem)
 	}

@@ -50,6 +50,7 @@ func TestJoinablePorts(t *testing.T) {
 func TestMembership(t *testing.T) {
 	var active, standby membership
 	var existing []*discoveryv1.EndpointSlice
+	var latest Status // of the active replica
 	now, services := time.Unix(1_000_000, 0), []*corev1.Service{service(t, "spec: {ports: [{port: 80}]}")}
 	proxies := []proxy{{pod: new(corev1.Pod)}, {pod: new(corev1.Pod)}}
 	proxies[0].pod.Name, proxies[1].pod.Name = "a", "b"
@@ -58,7 +59,10 @@ func TestMembership(t *testing.T) {
 		for range seconds {
 			now = now.Add(time.Second)
 			for _, m := range replicas {
-				add, remove, _ := m.decide(Target{Services: services, Running: m == &active}, proxies, slices.Clone(existing), now)
+				add, remove, status := m.decide(Target{Services: services, Running: m == &active}, proxies, slices.Clone(existing), now)
+				if m == &active {
+					latest = status
+				}
 				existing = append(slices.DeleteFunc(existing, func(s *discoveryv1.EndpointSlice) bool { return slices.Contains(remove, s) }), add...)
 			}
 		}
@@ -66,15 +70,26 @@ func TestMembership(t *testing.T) {
 			t.Fatalf("%s: got %d slices, want %d", what, len(existing), want)
 		}
 	}
+	expectIdle := func(want bool) {
+		t.Helper()
+		if latest.Idle != want {
+			t.Errorf("got %+v, want Idle = %t", latest, want)
+		}
+	}
 	run("a standby adds nothing", 5, 0, &standby)
-	run("the first minute", 55, 2, &active, &standby)
+	run("the first seconds", 15, 2, &active, &standby)
+	expectIdle(false)
+	run("the first minute", 40, 2, &active, &standby)
+	expectIdle(true)
 	run("no request", 10, 0, &active, &standby)
 	run("the pause", 220, 0, &active, &standby)
+	expectIdle(true)
 	run("another attempt", 30, 2, &active, &standby)
 	proxies[0].Used = true
 	run("a request", 1, 2, &active, &standby)
 	proxies[0].Used = false
 	run("a quiet service", 120, 2, &active, &standby)
+	expectIdle(false)
 	proxies[1].Problem = "dead"
 	run("a standby removes", 1, 1, &standby)
 	proxies[1].Problem = ""
