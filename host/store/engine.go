@@ -157,7 +157,7 @@ func (e *Engine) Update(ctx context.Context, d Durability, fn func(tx Tx) error)
 			if c.panicked != nil {
 				panic(c.panicked)
 			}
-			return c.err
+			return c.result()
 		}
 		e.mu.Lock()
 		s := c.settles
@@ -169,6 +169,16 @@ func (e *Engine) Update(ctx context.Context, d Durability, fn func(tx Tx) error)
 			return err
 		}
 	}
+}
+
+// result returns the error of a finished call. A batch is cancelled when the contexts of all its
+// calls have ended, and each caller must then learn why its own did.
+func (c *call) result() error {
+	cancelled := errors.Is(c.err, context.Canceled) && !errors.Is(c.err, ErrUnknown)
+	if cancelled && errors.Is(c.ctx.Err(), context.DeadlineExceeded) {
+		return c.ctx.Err()
+	}
+	return c.err
 }
 
 // abandon gives up a call whose context has ended. Its function does not run

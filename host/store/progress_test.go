@@ -253,3 +253,29 @@ func TestManyMissesCostLinearWork(t *testing.T) {
 		}
 	}
 }
+
+// stalled never completes a commit.
+type stalled struct{ *host }
+
+func (stalled) Commit(ctx context.Context, _ *store.Union) (store.Outcome, error) {
+	<-ctx.Done()
+	return store.Outcome{}, ctx.Err()
+}
+
+// A batch is cancelled when its last caller has timed out. That is not the callers' error.
+func TestUpdatesOfAStalledBatchReportTheirDeadline(t *testing.T) {
+	for range 50 { // the result and the deadline arrive together, and select takes either
+		synctest.Test(t, func(t *testing.T) {
+			e := store.New(stalled{&host{server: newServer()}}, store.Options{})
+			defer e.Close()
+			var results []<-chan error
+			for _, timeout := range []time.Duration{time.Second, time.Minute, time.Minute} {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				results = append(results, enqueue(ctx, e, putKeys("k")))
+			}
+			time.Sleep(time.Minute)
+			wantResults(t, context.DeadlineExceeded, results...)
+		})
+	}
+}
