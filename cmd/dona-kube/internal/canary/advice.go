@@ -32,6 +32,9 @@ func (w workload) advice(record string, stable []replicaSet) (all []event) {
 	for _, key := range []string{approveKey, acceptKey, skipKey} {
 		warn("InvalidAnnotation", w.ambiguousVersion(key, stable[0]))
 	}
+	if len(w.services) == 0 && w.problem != "" {
+		warn("InvalidService", "the update waits, and its pods may get no requests, because "+w.problem)
+	}
 	if record != recordHeld {
 		return all
 	}

@@ -99,3 +99,17 @@ func TestCanaryWithoutRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestLosingTheServiceIsExplained(t *testing.T) {
+	for _, replicaSets := range []string{"a:stable:oo b:held:c", "a:stable:oo b:rejected:c"} {
+		w := build(replicaSets)
+		w.service, w.services, w.problem = "", nil, "no Service selects it"
+		p := decide(w, answer{}, now)
+		if got := describeNotices(p); !strings.Contains(got, "Warning InvalidService") || !strings.Contains(got, w.problem) {
+			t.Errorf("%s: got %q", replicaSets, got)
+		}
+		if p.records["b"] == recordStable {
+			t.Errorf("%s: a mistake in the Service released the version", replicaSets)
+		}
+	}
+}

@@ -84,6 +84,7 @@ func TestApply(t *testing.T) {
 		"superseded":                {"a:stable:oo b:held: c::c", "a:stable:oo b:held: c::c", "", `"b":null`, `"a":null`},
 		"deleted":                   {"", "a:stable:oo", "", `"gone":null`, `"a":null`},
 		"release not saved":         {"a:stable:s b::c", "a:stable:s b::c", configMapName, "pods/a0", "pods/b0"},
+		"failure to save is shown":  {"a:stable:oo b::c", "a:stable:oo b::c", configMapName, "RecordFailed", "CanaryStarted"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			live := named(c.live)

@@ -81,3 +81,40 @@ func TestJoinedListenerAndMonitors(t *testing.T) {
 		return get("/", joined.Listen, user) == "200 app" && check().Used
 	})
 }
+
+func TestMonitorsAvoidTheCanaryAndAreNotCounted(t *testing.T) {
+	c := startCluster(t, nil)
+	c.register("web", "v1", backend(t, nil, respond("v1")))
+	c.register("web", "v2", backend(t, nil, respond("v2")))
+	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "90,100", "--step", "1h")
+	p := c.proxy("--service", "web", "--join=web=127.0.0.1:0")
+	var status joinapi.Status
+	systest.Must(t, json.Unmarshal([]byte(strings.TrimPrefix(p.admin(joinapi.Path+"web"), "200 ")), &status))
+	joined := &process{t: t, Listen: fmt.Sprint("127.0.0.1:", status.Port)}
+	users := 0
+	sendUserToCanary := func() bool {
+		users++
+		return joined.get("/") == "200 v2"
+	}
+	systest.Until(t, "the canary", sendUserToCanary)
+	for range 20 {
+		equal(t, "a scrape", joined.get("/metrics", "Host: web.shop", "X-Prometheus-Scrape-Timeout-Seconds: 10"), "200 v1")
+		equal(t, "a probe", joined.get("/", "User-Agent: kube-probe/1.34"), "200 v1")
+	}
+	systest.Until(t, "the canary", sendUserToCanary)
+	var counted int
+	systest.Until(t, "the reports", func() bool {
+		var got struct {
+			Stats []struct {
+				Requests int `json:",string"`
+			}
+		}
+		systest.Must(t, json.Unmarshal(c.dona("status", "web", "--json"), &got))
+		counted = 0
+		for _, variant := range got.Stats {
+			counted += variant.Requests
+		}
+		return counted >= users
+	})
+	equal(t, "reported requests", counted, users)
+}
