@@ -110,6 +110,7 @@ func (c *Client) Service(serviceName string) *Service {
 		return s
 	}
 	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), fresh: make(chan struct{}), save: make(chan struct{}, 1)}
+	s.tagPrefix = tagPrefix(serviceName)
 	s.changed.Store(&watchStatus{})
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.streamGrace, c.reporter.Open
 	s.calls.Unroutable = c.reporter.Unroutable

@@ -11,8 +11,8 @@ func SameConnection(a, b *Client) bool { return a.hosts[0].conn == b.hosts[0].co
 
 // CookieKey returns the key that signs sticky cookies, or "".
 func CookieKey(s *Service) string {
-	if key := s.cookieKey.Load(); key != nil {
-		return string(*key)
+	if signer := s.cookieSigner.Load(); signer != nil {
+		return string(signer.key)
 	}
 	return ""
 }

@@ -71,13 +71,14 @@ func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, e
 
 // tryEndpoints tries up to maxAttempts endpoints that do not refuse the connection. The third
 // attempt prefers another variant.
+//
+// Its frame is on the stack of every waiting request, so it holds no copy of a Pick or a Request.
 func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Response, error) {
 	ctx, body := req.Context(), req.Body
 	a := newAttempt(h, req)
-	var err error
 	if h.visit != nil {
 		a.pick = h.visit.next
-	} else if a.pick, err = h.pick(ctx); err != nil {
+	} else if err := h.pick(ctx, &a.pick); err != nil {
 		closeBody(body)
 		return nil, err
 	}
@@ -111,10 +112,8 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 				return nil, errors.Join(err, next)
 			}
 		}
-		h.request.Tried = append(slices.Clip(h.request.Tried), h.endpoint.ID) // the list is the caller's
-		from, reached := a.pick.Decision, a.reached
-		a = newAttempt(h, req)
-		if a.pick, next = h.service.failover(ctx, h.request, from, h.attempts == maxAttempts-1); next != nil {
+		reached := a.reached
+		if a, next = h.nextAttempt(a); next != nil {
 			closeBody(body)
 			if reached && h.inbound != nil {
 				return nil, err // the client gets 502 for a bad response, not 503 for the lack of a second endpoint
@@ -124,11 +123,19 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 	}
 }
 
-// pick decides, and waits briefly for the first snapshot of a service.
-func (h *hop) pick(ctx context.Context) (pick Pick, err error) {
-	err = h.service.pickInto(ctx, &h.request, &pick, h.visit)
+// nextAttempt picks an endpoint that has not been tried.
+func (h *hop) nextAttempt(failed *attempt) (a *attempt, err error) {
+	h.request.Tried = append(slices.Clip(h.request.Tried), h.endpoint.ID) // the list is the caller's
+	a = newAttempt(h, failed.req)
+	a.pick, err = h.service.failover(a.req.Context(), h.request, failed.pick.Decision, h.attempts == maxAttempts-1)
+	return a, err
+}
+
+// pick decides into an empty Pick, and waits briefly for the first snapshot of a service.
+func (h *hop) pick(ctx context.Context, pick *Pick) error {
+	err := h.service.pickInto(ctx, &h.request, pick, h.visit)
 	if !errors.Is(err, ErrNoData) {
-		return pick, err
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, firstSnapshot)
 	defer cancel()
@@ -136,10 +143,9 @@ func (h *hop) pick(ctx context.Context) (pick Pick, err error) {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			h.service.client.reporter.Unroutable(h.service.name)
 		}
-		return pick, err
+		return err
 	}
-	err = h.service.pickInto(ctx, &h.request, &pick, h.visit)
-	return pick, err
+	return h.service.pickInto(ctx, &h.request, pick, h.visit)
 }
 
 // pickVariant picks an endpoint of the variant that matches, as [decide.Program.Revisit] does.

@@ -97,24 +97,30 @@ func (h *hop) source(req *http.Request) uint32 {
 	if !h.anonymous() {
 		return 0
 	}
-	return keyedHash(h.service.current.Load().monitoring.key, h.clientNetwork(req))
+	return h.networkHash(h.service.current.Load().monitoring.key, req)
 }
 
-// clientNetwork returns an outside client's IPv4 address, or the /64 of its IPv6 address, because
-// one client can use all of those. The result is empty if the address is invalid.
-func (h *hop) clientNetwork(req *http.Request) string {
+// networkHash is the keyedHash of clientNetwork, which it computes without allocating.
+func (h *hop) networkHash(key uint64, req *http.Request) uint32 {
+	return keyedHash(key, h.appendClientNetwork(make([]byte, 0, 32), req))
+}
+
+func (h *hop) clientNetwork(req *http.Request) string { return string(h.appendClientNetwork(nil, req)) }
+
+// appendClientNetwork appends an outside client's IPv4 address, or the /64 of its IPv6 address,
+// because one client can use all of those. It appends nothing if the address is invalid.
+func (h *hop) appendClientNetwork(to []byte, req *http.Request) []byte {
 	address := req.RemoteAddr
 	if w, ok := h.inbound.(forwardedClient); ok {
 		address = cmp.Or(w.ForwardedClient(), address)
 	}
-	addr, err := netip.ParseAddr(address)
+	withPort, err := netip.ParseAddrPort(address)
+	addr := withPort.Addr()
 	if err != nil {
-		withPort, err := netip.ParseAddrPort(address)
-		if err != nil {
-			return ""
+		if addr, err = netip.ParseAddr(address); err != nil {
+			return to
 		}
-		addr = withPort.Addr()
 	}
 	addr = addr.Unmap()
-	return netip.PrefixFrom(addr, min(addr.BitLen(), 64)).Masked().String()
+	return netip.PrefixFrom(addr, min(addr.BitLen(), 64)).Masked().AppendTo(to)
 }

@@ -32,6 +32,7 @@ type forwarding struct {
 	header   http.Header // of out
 	values   []string    // storage for header
 	response *http.Response
+	visit    *visit // storage; nil until a request is sticky
 
 	mu        sync.Mutex
 	responded bool        // informational responses are no longer forwarded
@@ -49,7 +50,12 @@ func (x *forwarding) recycle() {
 	if _, ok := x.Context.(cancelNotifier); ok && x.out.Body == nil && !x.watched.Load() && cap(x.values) <= maxRecycledValues {
 		clear(x.header)
 		clear(x.values)
-		*x = forwarding{header: x.header, values: x.values[:0]}
+		if x.visit != nil {
+			*x.visit = visit{}
+		}
+		header, values, visit := x.header, x.values[:0], x.visit
+		*x = forwarding{}
+		x.header, x.values, x.visit = header, values, visit
 		forwardings.Put(x)
 	}
 }
@@ -98,7 +104,10 @@ func (x *forwarding) send(upstream *ingressUpstream, config *IngressConfig) (err
 		base = upstream.http2
 	}
 	if config.Sticky {
-		x.response, err = x.hop.sendSticky(base, req, !config.NoReplicaAffinity) //nolint:bodyclose // relay or switchProtocols closes it
+		if x.visit == nil {
+			x.visit = new(visit)
+		}
+		x.response, err = x.hop.sendSticky(base, req, x.visit, !config.NoReplicaAffinity) //nolint:bodyclose // relay or switchProtocols closes it
 	} else {
 		x.response, err = x.hop.sendObserved(base, req) //nolint:bodyclose // the same
 	}

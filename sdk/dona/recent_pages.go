@@ -60,7 +60,7 @@ func (h *hop) pageClient(req *http.Request) uint32 {
 	if h.request.Unit != "" {
 		return keyedHash(key, h.request.Unit)
 	}
-	return keyedHash(key, h.clientNetwork(req))
+	return h.networkHash(key, req)
 }
 
 // notePage records a response that is a page, whether or not it is sampled. Browsers request a

@@ -67,8 +67,8 @@ func (m monitoring) assign(sampleKey uint64, share uint16, unit string) assignme
 }
 
 // keyedHash returns 0 only if the key or the text is missing.
-func keyedHash(key uint64, text string) uint32 {
-	if key == 0 || text == "" {
+func keyedHash[T string | []byte](key uint64, text T) uint32 {
+	if key == 0 || len(text) == 0 {
 		return 0
 	}
 	return max(1, uint32(hash.Mix(hash.Sum(key, text))))

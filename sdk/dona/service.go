@@ -20,11 +20,13 @@ type Service struct {
 	name    string
 	refused error // the name is wrong, or the client was closed
 
+	tagPrefix string // of sticky cookies
+
 	current         atomic.Pointer[state]
 	guard           atomic.Pointer[canaryGuard] // nil unless there is a canary
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
-	cookieKey       atomic.Pointer[[]byte]          // nil until a snapshot has one
+	cookieSigner    atomic.Pointer[cookieSigner]    // nil until a snapshot has one
 	ingress         atomic.Pointer[ingressSettings] // set before current
 
 	calls     flight.Set

@@ -1,11 +1,9 @@
 package dona
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"net/http"
+	"net/textproto"
 	"slices"
 	"strings"
 
@@ -21,10 +19,8 @@ const (
 	unitLength     = 26
 	maxTags        = 12
 	maxServiceTags = 3
+	maxCookieValue = 1023
 )
-
-// processKey signs tags while a service's snapshot has no key, as from an older host.
-var processKey = []byte(rand.Text())
 
 // visit is the sticky routing state of one request.
 type visit struct {
@@ -45,41 +41,73 @@ type visit struct {
 	searching bool // the request is being tried on variants that it was not assigned to
 	search    searchResult
 	held      *heldMiss
+
+	tagStorage [maxServiceTags]string
+	pinStorage [maxServicePins]string
 }
 
-func newVisit(service *Service, req *http.Request) *visit {
-	sum := sha256.Sum256([]byte(service.name))
-	v := &visit{service: service, requestKind: kindOf(req), prefix: hex.EncodeToString(sum[:4])}
-	fields := []string{""}
-	if cookie, err := req.Cookie(stickyCookie); err == nil && len(cookie.Value) < 1024 {
-		fields = strings.Split(cookie.Value, ".")
+// begin replaces v with the state of a new request.
+func (v *visit) begin(service *Service, req *http.Request) {
+	*v = visit{service: service, requestKind: kindOf(req), prefix: service.tagPrefix}
+	v.tags, v.pins = v.tagStorage[:0], v.pinStorage[:0]
+	value := stickyValue(req.Header)
+	unit, fields, hasFields := strings.Cut(value, ".")
+	if len(unit) != unitLength || len(value) > maxCookieValue {
+		unit, hasFields, v.issued = rand.Text()[:unitLength], false, true
 	}
-	if len(fields[0]) != unitLength {
-		fields, v.issued = []string{rand.Text()[:unitLength]}, true
+	v.unit, v.seed = unit, hash.Sum(hash.Offset, unit)
+	if !hasFields {
+		return
 	}
-	v.unit, v.seed = fields[0], hash.Sum(hash.Offset, fields[0])
-	for _, tag := range fields[1:] {
-		if strings.HasPrefix(tag, pinMark) {
-			v.pins = append(v.pins, tag)
-		} else if !strings.HasPrefix(tag, v.prefix) {
-			v.foreign = append(v.foreign, tag)
-		} else if len(v.tags) < maxServiceTags {
-			v.tags = append(v.tags, tag)
+	for field := range strings.SplitSeq(fields, ".") {
+		switch {
+		case strings.HasPrefix(field, pinMark):
+			v.pins = append(v.pins, field)
+		case !strings.HasPrefix(field, v.prefix):
+			v.foreign = append(v.foreign, field)
+		case len(v.tags) < maxServiceTags:
+			v.tags = append(v.tags, field)
 		}
 	}
-	return v
 }
 
-func (v *visit) tag(variant string) string { return v.prefix + v.sign(variant) }
-
-func (v *visit) sign(text string) string {
-	key := processKey
-	if shared := v.service.cookieKey.Load(); shared != nil {
-		key = *shared
+// stickyValue returns the value that Request.Cookie would, without its allocations.
+func stickyValue(h http.Header) string {
+	isInvalid := func(c rune) bool { return c < ' ' || c > '~' || strings.ContainsRune(`"\`, c) }
+	for _, line := range h["Cookie"] {
+		for pair := range strings.SplitSeq(line, ";") {
+			name, value, _ := strings.Cut(textproto.TrimString(pair), "=")
+			if textproto.TrimString(name) != stickyCookie {
+				continue
+			}
+			isQuoted := len(value) > 1 && value[0] == '"' && value[len(value)-1] == '"'
+			if isQuoted {
+				value = value[1 : len(value)-1]
+			}
+			if !strings.ContainsFunc(value, isInvalid) {
+				return value
+			}
+		}
 	}
-	mac := hmac.New(sha256.New, key)
-	mac.Write([]byte(v.prefix + v.unit + text))
-	return hex.EncodeToString(mac.Sum(nil)[:10])
+	return ""
+}
+
+// tag returns the visitor's tag for a variant. It allocates only if the cookie lacks that tag.
+func (v *visit) tag(variant string) string {
+	signed := v.signer().sign(v.prefix, v.unit, variant)
+	for _, tag := range v.tags {
+		if signed.matches(tag[len(v.prefix):]) {
+			return tag
+		}
+	}
+	return v.prefix + string(signed[:])
+}
+
+func (v *visit) signer() *cookieSigner {
+	if shared := v.service.cookieSigner.Load(); shared != nil {
+		return shared
+	}
+	return processSigner
 }
 
 // misrouted reports whether a response must not count for or against its variant, because

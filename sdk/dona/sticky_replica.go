@@ -1,7 +1,6 @@
 package dona
 
 import (
-	"crypto/hmac"
 	"net/http"
 	"net/url"
 	"slices"
@@ -23,11 +22,17 @@ const (
 // shortHash differs between visitors, so that a cookie does not show how many endpoints exist.
 func (v *visit) shortHash(name string) uint64 { return hash.Mix(hash.Sum(v.seed, name)) >> 32 }
 
-func (v *visit) pinPrefix(variant string) string {
-	return pinMark + v.prefix + "-" + strconv.FormatUint(v.shortHash(variant), 36) + "-"
+func (v *visit) pinPrefix(variant string) string { return string(v.appendPinPrefix(nil, variant)) }
+
+func (v *visit) appendPinPrefix(to []byte, variant string) []byte {
+	to = append(to, pinMark+v.prefix+"-"...)
+	to = strconv.AppendUint(to, v.shortHash(variant), 36)
+	return append(to, '-')
 }
 
-func (v *visit) signEndpoint(id string) string { return v.sign("\x00" + id) } // unlike any variant
+func (v *visit) signEndpoint(id string) signature {
+	return v.signer().sign(v.prefix, v.unit, "\x00", id) // unlike any variant
+}
 
 func (v *visit) keepsReplica() bool { return v.affinity && !v.service.ingress.Load().hashesAttribute }
 
@@ -36,15 +41,15 @@ func (v *visit) keepReplica(p *decide.Program, res *decide.Result) {
 	if !v.keepsReplica() || len(v.pins) == 0 {
 		return
 	}
-	prefix := v.pinPrefix(p.Endpoint(res.Endpoint).Variant)
+	prefix := string(v.appendPinPrefix(make([]byte, 0, 32), p.Endpoint(res.Endpoint).Variant)) // stays on the stack
 	at := slices.IndexFunc(v.pins, func(pin string) bool { return strings.HasPrefix(pin, prefix) })
 	if at < 0 {
 		return
 	}
-	endpoint, signature, _ := strings.Cut(v.pins[at][len(prefix):], "-")
+	endpoint, signed, _ := strings.Cut(v.pins[at][len(prefix):], "-")
 	want, _ := strconv.ParseUint(endpoint, 36, 32) // the signature rejects a malformed pin
 	if p.Prefer(res, func(id string) bool {
-		return v.shortHash(id) == want && hmac.Equal([]byte(v.signEndpoint(id)), []byte(signature))
+		return v.shortHash(id) == want && v.signEndpoint(id).matches(signed)
 	}) {
 		v.kept = p.Endpoint(res.Endpoint).ID
 	}
@@ -56,7 +61,8 @@ func (v *visit) pin(e Endpoint) bool {
 		return false
 	}
 	prefix := v.pinPrefix(e.Variant)
-	pin := prefix + strconv.FormatUint(v.shortHash(e.ID), 36) + "-" + v.signEndpoint(e.ID)
+	signed := v.signEndpoint(e.ID)
+	pin := prefix + strconv.FormatUint(v.shortHash(e.ID), 36) + "-" + string(signed[:])
 	if slices.Contains(v.pins, pin) {
 		return false
 	}

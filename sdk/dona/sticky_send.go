@@ -10,30 +10,26 @@ import (
 // sendSticky is send for IngressConfig.Sticky. Page loads follow the current weights, and
 // the requests of an open page go to the variant of the visitor's last page. If a resource is
 // missing there, the page may be in another tab or a cache, so earlier variants are tried.
-func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity bool) (*http.Response, error) {
+// v is storage for the state of the request.
+func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, affinity bool) (*http.Response, error) {
 	if isGRPC(contentType(req.Header)) {
 		return h.send(base, req)
 	}
-	v := newVisit(h.service, req)
+	v.begin(h.service, req)
 	h.visit, v.affinity = v, affinity
 	if h.request.Unit == "" {
 		h.request.Unit = v.unit
 	}
-	assigned, err := h.pick(req.Context())
-	if err != nil {
+	if err := h.pick(req.Context(), &v.next); err != nil {
 		closeBody(req.Body)
 		return nil, err
 	}
-	v.next = assigned
-	current := v.tag(assigned.Endpoint.Variant)
+	assigned := v.next.Endpoint.Variant
+	current := v.tag(assigned)
 	openPage := v.fromPage && len(v.tags) > 0
 	leavesPage := openPage && v.tags[0] != current
-	if leavesPage && assigned.Decision.Kind != KindFlagTargeting && v.revisit(req.Context(), h, v.tags[0], false) {
-		assigned.Cancel()
-		// The request still counts for its cohort. Leaving it out would remove the visitors with
-		// open pages from only one side of the comparison.
-		v.next.assigned = assigned.assigned
-		v.next.assigned.pinned = true
+	if leavesPage && v.next.Decision.Kind != KindFlagTargeting {
+		v.stayWithPage(req.Context(), h)
 	}
 	v.next.assigned.openPage = openPage
 	resp, err := h.sendObserved(base, req)
@@ -41,7 +37,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity boo
 		return nil, err
 	}
 	served := current
-	if h.endpoint.Variant != assigned.Endpoint.Variant {
+	if h.endpoint.Variant != assigned {
 		served = v.tag(h.endpoint.Variant)
 	}
 	missed := v.missing(resp)
@@ -68,6 +64,20 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, affinity boo
 		v.setCookie(req, resp, tags)
 	}
 	return resp, nil
+}
+
+// stayWithPage replaces v.next with a pick in the variant of the visitor's last page, if that may
+// still serve.
+func (v *visit) stayWithPage(ctx context.Context, h *hop) {
+	first := v.next
+	if !v.revisit(ctx, h, v.tags[0], false) {
+		return
+	}
+	first.Cancel()
+	// The request still counts for its cohort. Leaving it out would remove the visitors with
+	// open pages from only one side of the comparison.
+	v.next.assigned = first.assigned
+	v.next.assigned.pinned = true
 }
 
 // findResource repeats a request whose resource is missing on the variants of the visitor's other

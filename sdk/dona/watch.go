@@ -237,7 +237,7 @@ func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
 
 func (s *Service) setCookieKey(key []byte) {
 	if len(key) > 0 {
-		s.cookieKey.Store(&key)
+		s.cookieSigner.Store(&cookieSigner{key: key})
 	}
 }
 

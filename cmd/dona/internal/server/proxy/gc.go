@@ -10,8 +10,12 @@ import (
 const (
 	gcInterval   = 250 * time.Millisecond // the intended time between collections
 	minGCPercent = 20
-	maxGCPercent = 400
+	maxGCPercent = 800
 	largeHeap    = 32 << 20 // beyond this, the setting approaches Go's default
+
+	// heavyGarbage is the rate, in bytes per second, at which collections would take about a tenth
+	// of the CPU time. Busy HTTP/2 connections exceed it.
+	heavyGarbage = 40 << 20
 )
 
 // TuneGC sets the garbage collector's target until ctx ends. The allowance follows the rate
@@ -22,7 +26,11 @@ func (s *Server) TuneGC(ctx context.Context) {
 		buffers = max(minBufferTotal, 4*limit)
 	}
 	gctune.Start(ctx, func(live, garbageRate float64) int {
-		allowance := max(min(garbageRate*gcInterval.Seconds(), largeHeap), live-largeHeap-buffers)
+		allowance := garbageRate * gcInterval.Seconds()
+		if garbageRate > heavyGarbage {
+			allowance = largeHeap
+		}
+		allowance = max(allowance, live-largeHeap-buffers)
 		return int(min(max(100*allowance/live, minGCPercent), maxGCPercent))
 	})
 }

@@ -19,7 +19,15 @@ import (
 // statusClientClosed is logged, as by nginx, when the client left before a response.
 const statusClientClosed = 499
 
-func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
+// handle has a small frame, so that the stack of a new goroutine does not grow before reserveStack.
+func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor == 2 && r.ContentLength == 0 {
+		reserveStack()
+	}
+	s.serveRequest(w, r)
+}
+
+func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 	if s.membership != nil && s.membership.answerOwnScrape(rw, r) {
 		return
 	}
@@ -66,13 +74,27 @@ func (s *Server) handle(rw http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if r.ProtoMajor == 2 && r.ContentLength == 0 && !w.grpc {
-		reserveStack()
-		ctx := &connContext{Context: r.Context(), cancel: func() {}} // lets the ingress reuse its state
-		defer context.AfterFunc(r.Context(), ctx.abort)()
-		r = r.WithContext(ctx)
+		stream := newHTTP2Stream(r)
+		defer context.AfterFunc(r.Context(), stream.ctx.abort)()
+		r = &stream.request
 	}
 	router.Forward(w, r, &w.result)
 	w.complete = true
+}
+
+// http2Stream is a request whose context lets the ingress reuse its state.
+type http2Stream struct {
+	request http.Request
+	ctx     connContext
+}
+
+// newHTTP2Stream is not inlined, which would put a Request on the stack of every connection.
+//
+//go:noinline
+func newHTTP2Stream(r *http.Request) *http2Stream {
+	stream := &http2Stream{ctx: connContext{Context: r.Context(), cancel: func() {}}}
+	stream.request = *r.WithContext(&stream.ctx)
+	return stream
 }
 
 // reserveStack grows the new goroutine of an HTTP/2 stream once, while it has few frames to copy.
@@ -145,7 +167,8 @@ func (w *response) Write(p []byte) (int, error) {
 
 // sentAll reports whether the body has reached its declared length.
 func (w *response) sentAll() bool {
-	return w.Header().Get("Content-Length") == strconv.FormatInt(w.bytes, 10)
+	declared := w.Header()["Content-Length"]
+	return len(declared) > 0 && declared[0] == string(strconv.AppendInt(make([]byte, 0, 20), w.bytes, 10))
 }
 
 func (w *response) FlushError() error {

@@ -195,7 +195,10 @@ func (c *cluster) launch(flags ...string) *process {
 	if !slices.Contains(flags, "--listen") {
 		flags = append([]string{"--listen", "127.0.0.1:0"}, flags...)
 	}
-	cmd := c.command(append([]string{"proxy", "--json", "--metrics-listen", "127.0.0.1:0", "--access-log", p.accessLog}, flags...)...)
+	if !slices.Contains(flags, "--access-log=") {
+		flags = append([]string{"--access-log", p.accessLog}, flags...)
+	}
+	cmd := c.command(append([]string{"proxy", "--json", "--metrics-listen", "127.0.0.1:0"}, flags...)...)
 	stderr, err := os.Create(p.stderr)
 	systest.Must(t, err)
 	defer stderr.Close()

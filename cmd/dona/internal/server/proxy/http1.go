@@ -43,15 +43,20 @@ type http1Conn struct {
 	idle bool // between requests
 }
 
-// serveHTTP1 closes conn, or returns it for net/http to serve.
-func serveHTTP1(l *listener, conn net.Conn, socket pollingSocket) (other net.Conn) {
+func newHTTP1Conn(l *listener, conn net.Conn, socket pollingSocket) *http1Conn {
 	c := &http1Conn{listener: l, conn: conn, socket: socket, client: clientOf(conn)}
 	c.ctx.Context, c.ctx.cancel = context.WithCancel(context.WithoutCancel(l.running))
-	defer c.ctx.cancel()
-	defer context.AfterFunc(l.draining, c.drain)()
 	c.request = (&http.Request{Header: http.Header{}, RemoteAddr: conn.RemoteAddr().String()}).WithContext(&c.ctx)
 	c.response = http1Response{conn: conn, request: c.request, header: http.Header{}}
 	c.response.writer.Reset(conn)
+	return c
+}
+
+// serveHTTP1 closes conn, or returns it for net/http to serve.
+func serveHTTP1(l *listener, conn net.Conn, socket pollingSocket) (other net.Conn) {
+	c := newHTTP1Conn(l, conn, socket)
+	defer c.ctx.cancel()
+	defer context.AfterFunc(l.draining, c.drain)()
 	socket.OnHangup(c.checkClient)
 	if other = c.serve(); other == nil {
 		_ = conn.Close()
