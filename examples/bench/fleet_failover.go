@@ -23,7 +23,7 @@ import (
 const (
 	// clientsPerService is below the default connection limit for one identity and address.
 	clientsPerService = 50
-	clientsPerRollout = 10 // real SDK clients, which cost the generator much more
+	clientsPerRollout = 50 // real SDK clients, which cost the generator much more
 	failoverRollouts  = 10 // every second one is bad
 )
 
@@ -31,7 +31,7 @@ const (
 // is not attested.
 func fleetFailover() (rows []row, text string, err error) {
 	defer debug.SetGCPercent(debug.SetGCPercent(200)) // leaves the hosts more CPU
-	services := failoverRollouts + scaled(198)
+	services := failoverRollouts + scaled(190)
 	err = withSite(func(s *site) error {
 		victim, err := s.startTwoHosts()
 		if err != nil {

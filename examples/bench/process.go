@@ -77,17 +77,35 @@ func cpuOf(pid int) (time.Duration, error) {
 	return time.Duration(t.Nano()), err
 }
 
-// treeCPU is the user and system time of a process and of those that it started.
-func treeCPU(pid int) (sum time.Duration) {
+// cpuTicks is the CPU time of a process, in clock ticks.
+type cpuTicks struct {
+	user, kernel  int64
+	endedChildren int64
+}
+
+// ticksOf returns zero if the process has exited.
+func ticksOf(pid int) cpuTicks {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return 0
+		return cpuTicks{}
 	}
 	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
-	for _, f := range fields[11:15] { // its own, and of children that ended
-		n, _ := strconv.ParseInt(f, 10, 64)
-		sum += time.Duration(n) * time.Second / clockTicks
+	number := func(i int) int64 {
+		n, _ := strconv.ParseInt(fields[i], 10, 64)
+		return n
 	}
+	return cpuTicks{user: number(11), kernel: number(12), endedChildren: number(13) + number(14)}
+}
+
+func (t cpuTicks) userShareSince(before cpuTicks) float64 {
+	user, kernel := t.user-before.user, t.kernel-before.kernel
+	return float64(user) / float64(user+kernel)
+}
+
+// treeCPU is the user and system time of a process and of those that it started.
+func treeCPU(pid int) (sum time.Duration) {
+	ticks := ticksOf(pid)
+	sum = time.Duration(ticks.user+ticks.kernel+ticks.endedChildren) * time.Second / clockTicks
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, name := range tasks {
 		children, _ := os.ReadFile(name)

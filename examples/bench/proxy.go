@@ -1,12 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
-	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -18,27 +17,10 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
-const proxyRounds = 5
-
-// proxyLoad is one kind of traffic.
-type proxyLoad struct {
-	name    string
-	command string // of the load generator, without the URL
-}
-
-var (
-	plainLoads = []proxyLoad{
-		{"HTTP/1.1, 64 connections", "wrk -t1 -c64 -d1s"},
-		{"HTTP/1.1, 1,000 connections", "wrk -t1 -c1000 -d3s --timeout 10s"},
-	}
-	tlsLoads = []proxyLoad{
-		{"HTTP/1.1 over TLS, 64 connections", "wrk -t1 -c64 -d2s"},
-		{"HTTP/2 over TLS, 16 connections of 4 streams", "h2load --npn-list=h2 -c16 -m4 -D2"},
-	}
-
-	// The summaries of wrk and h2load.
-	requestsDone   = regexp.MustCompile(`(\d+) (?:requests in|succeeded)`)
-	requestsFailed = regexp.MustCompile(`Non-2xx|Socket errors|[1-9]\d* (?:failed|errored|timeout|[345]xx)`)
+const (
+	proxyRounds = 5
+	// originHeader tells the two origins of a site apart.
+	originHeader = "X-Origin"
 )
 
 // proxyJob compares reverse proxies in front of two nginx origins, which are the stable
@@ -49,72 +31,101 @@ func proxyJob() ([]row, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	if err := build(s.dir, "-ldflags=-s -w", "./cmd/dona", "./cmd/dona-host"); err != nil {
-		return nil, "", err
-	}
-	if err := s.startHost(); err != nil {
-		return nil, "", err
-	}
-	client, err := dona.Dial(context.Background(), s.host)
+	client, err := s.startProxyHost()
 	if err != nil {
 		return nil, "", err
 	}
 	defer func() { _ = client.Close() }()
-	origins, err := s.startOrigins(client)
-	if err != nil {
-		return nil, "", err
-	}
-	if s.conn, err = grpc.NewClient(s.host, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
-		return nil, "", err
-	}
-	admin := donav1.NewControlPlaneClient(s.conn)
-	if err := s.until("the rollout to start", func() error {
-		_, err := admin.StartRollout(context.Background(), &donav1.StartRolloutRequest{
-			Service: "web", StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600,
-			MaxErrorPercent: comparison.NoErrorLimit, Analysis: []*donav1.AnalysisQuery{comparison.Query()},
-		})
-		return err
-	}); err != nil {
-		return nil, "", err
-	}
-	plainRows, err := s.proxyRows(proxySetup{stage: s, origins: origins}, plainLoads)
-	if err != nil {
-		return nil, "", err
-	}
 	cert, err := s.writeCertificate()
 	if err != nil {
 		return nil, "", err
 	}
-	tlsRows, err := s.proxyRows(proxySetup{stage: s, origins: origins, cert: cert}, tlsLoads)
+	site := proxySetup{stage: s, service: "site", cert: cert, generated: true}
+	plain := proxySetup{stage: s, service: "web"}
+	if err := cmp.Or(site.startRollout(client), plain.startRollout(client)); err != nil {
+		return nil, "", err
+	}
+	secure := plain
+	secure.cert = cert
+
+	siteRows, err := site.rows([]proxyLoad{siteLoad})
 	if err != nil {
 		return nil, "", err
 	}
-	status, err := admin.GetStatus(context.Background(), &donav1.GetStatusRequest{Service: "web"})
-	if rollout := status.GetRollout(); rollout.GetState() != donav1.RolloutStatus_STATE_PROGRESSING || rollout.CanaryRequests == 0 {
-		return nil, "", errors.Join(err, fmt.Errorf("the rollout did not measure the traffic: %v", rollout))
+	plainRows, err := plain.rows(plainLoads)
+	if err != nil {
+		return nil, "", err
 	}
-	return append(plainRows, tlsRows...), "", nil
+	tlsRows, err := secure.rows(tlsLoads)
+	return slices.Concat(siteRows, plainRows, tlsRows), "", err
 }
 
-func (s *stage) startOrigins(client *dona.Client) (origins []string, err error) {
+// startProxyHost builds the programs, starts a host and connects to it.
+func (s *stage) startProxyHost() (client *dona.Client, err error) {
+	if err := build(s.dir, "-ldflags=-s -w", "./cmd/dona", "./cmd/dona-host"); err != nil {
+		return nil, err
+	}
+	if err := s.startHost(); err != nil {
+		return nil, err
+	}
+	s.conn, err = grpc.NewClient(s.host, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return nil, err
+	}
+	return dona.Dial(context.Background(), s.host)
+}
+
+// startOrigins registers two variants, which one nginx serves with additional directives.
+func (s *stage) startOrigins(client *dona.Client, service, directives string) (origins []string, err error) {
 	for _, variant := range []string{"v1", "v2"} {
 		address, err := loopback.Free()
 		if err != nil {
 			return nil, err
 		}
 		origins = append(origins, address)
-		if _, err := client.Register(context.Background(), dona.OwnEndpoint{Service: "web", ID: variant, Variant: variant, Address: address}); err != nil {
+		if _, err := client.Register(context.Background(), dona.OwnEndpoint{Service: service, ID: variant, Variant: variant, Address: address}); err != nil {
 			return nil, err
 		}
 	}
-	_, _, err = s.startNginx("origin", fmt.Sprintf("server { listen %s backlog=4096; listen %s backlog=4096; return 200 %s; }",
-		origins[0], origins[1], strings.Repeat("x", farBody)))
+	_, _, err = s.startNginx(service+"-origin", fmt.Sprintf("server { listen %s backlog=4096; listen %s backlog=4096; %s return 200 %s; }",
+		origins[0], origins[1], directives, strings.Repeat("x", farBody)))
 	return origins, err
 }
 
-// proxyRows starts every proxy, measures each load, and stops the proxies again.
-func (s *stage) proxyRows(setup proxySetup, loads []proxyLoad) (rows []row, err error) {
-	s.proxies = setup.contenders()
+// startRollout starts the origins, and a rollout that stays at 50%.
+func (s *proxySetup) startRollout(client *dona.Client) (err error) {
+	directives := ""
+	if s.generated {
+		directives = "default_type text/html; add_header " + originHeader + " $server_port;"
+	}
+	s.origins, err = s.startOrigins(client, s.service, directives)
+	if err != nil {
+		return err
+	}
+	return s.until("the rollout to start", func() error {
+		_, err := donav1.NewControlPlaneClient(s.conn).StartRollout(context.Background(), &donav1.StartRolloutRequest{
+			Service: s.service, StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600,
+			MaxErrorPercent: comparison.NoErrorLimit, Analysis: []*donav1.AnalysisQuery{comparison.Query()}, Rehearse: &s.generated,
+		})
+		return err
+	})
+}
+
+// checkRollout fails unless the rollout is still running and has seen traffic.
+func (s proxySetup) checkRollout() error {
+	status, err := donav1.NewControlPlaneClient(s.conn).GetStatus(context.Background(), &donav1.GetStatusRequest{Service: s.service})
+	if rollout := status.GetRollout(); rollout.GetState() != donav1.RolloutStatus_STATE_PROGRESSING || rollout.CanaryRequests == 0 {
+		return errors.Join(err, fmt.Errorf("the rollout did not measure the traffic: %v", rollout))
+	}
+	if s.generated && status.GetConfig().GetRehearsal() == nil {
+		return errors.New("the proxy was not told to rehearse")
+	}
+	return nil
+}
+
+// rows starts every proxy, measures each load, and stops the proxies again.
+func (s proxySetup) rows(loads []proxyLoad) (rows []row, err error) {
+	s.proxies = s.contenders()
 	for _, p := range s.proxies {
 		if p.address, err = loopback.Free(); err != nil {
 			return nil, err
@@ -124,31 +135,64 @@ func (s *stage) proxyRows(setup proxySetup, loads []proxyLoad) (rows []row, err 
 		}
 		defer s.halt(p)
 		if err := s.until(p.name+" to respond", func() error {
-			_, err := cpuPerRequest(p.pid, loads[0].command, setup.url(p))
+			_, err := loads[0].cpuPerRequest(p.pid, s.url(p))
 			return err
 		}); err != nil {
 			return nil, err
 		}
 	}
-	compare := func(work, unit string, figures []float64) {
-		for i, p := range s.proxies[1:] {
-			rows = append(rows, row{work: work, ours: figures[0], peer: figures[i+1], unit: unit, what: p.name})
-		}
-	}
 	for _, load := range loads {
-		var sides []func() (float64, error)
-		for _, p := range s.proxies {
-			sides = append(sides, func() (float64, error) { return cpuPerRequest(p.pid, load.command, setup.url(p)) })
-		}
-		cpu, err := turns(proxyRounds, sides...)
+		measured, err := s.cpuRows(load)
 		if err != nil {
 			return nil, err
 		}
-		compare(load.name, "µs CPU", cpu)
+		rows = append(rows, measured...)
 	}
-	if setup.cert != "" {
-		return rows, nil
+	if s.cert == "" {
+		memory, err := s.memoryRows()
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, memory...)
 	}
+	return rows, s.checkRollout()
+}
+
+// cpuRows compares the CPU time with that of each peer, and its two parts with those of the first.
+func (s proxySetup) cpuRows(load proxyLoad) ([]row, error) {
+	if s.generated {
+		err := s.until("the rehearsal to pass", func() (err error) {
+			load.visitors, err = returningVisitors(s.url(s.proxies[0]))
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	var sides []func() (float64, error)
+	var before []cpuTicks
+	for _, p := range s.proxies {
+		sides = append(sides, func() (float64, error) { return load.cpuPerRequest(p.pid, s.url(p)) })
+		before = append(before, ticksOf(p.pid))
+	}
+	cpu, err := turns(proxyRounds, sides...)
+	if err != nil {
+		return nil, err
+	}
+	// The kernel tells the parts apart only by clock ticks, so their shares come from all rounds.
+	var user, kernel [2]float64
+	for i := range user {
+		user[i] = cpu[i] * ticksOf(s.proxies[i].pid).userShareSince(before[i])
+		kernel[i] = cpu[i] - user[i]
+	}
+	return slices.Concat(
+		s.compare(load.name, "µs CPU", cpu),
+		s.compare("of that, user time", "µs CPU", user[:]),
+		s.compare("of that, kernel time", "µs CPU", kernel[:]),
+	), nil
+}
+
+func (s proxySetup) memoryRows() ([]row, error) {
 	var memory []float64
 	for _, p := range s.proxies {
 		peak, err := procBytes(p.pid, "status", "VmHWM:")
@@ -157,27 +201,13 @@ func (s *stage) proxyRows(setup proxySetup, loads []proxyLoad) (rows []row, err 
 		}
 		memory = append(memory, peak/1e6)
 	}
-	const work = "peak RSS, 1,000 connections"
-	compare(work, "MB", memory)
-	return rows, nil
+	return s.compare("peak RSS, 1,000 connections", "MB", memory), nil
 }
 
-// cpuPerRequest runs a load generator and returns the proxy's CPU time per request in
-// microseconds. Any failed request is an error.
-func cpuPerRequest(pid int, command, url string) (float64, error) {
-	before, err := cpuOf(pid)
-	if err != nil {
-		return 0, err
+// compare has a row for each figure but the first, which is Dodona's.
+func (s proxySetup) compare(work, unit string, figures []float64) (rows []row) {
+	for i, peer := range figures[1:] {
+		rows = append(rows, row{work: work, ours: figures[0], peer: peer, unit: unit, what: s.proxies[i+1].name})
 	}
-	args := append(strings.Fields(command), url)
-	output, err := exec.Command(args[0], args[1:]...).CombinedOutput()
-	var requests float64
-	if match := requestsDone.FindSubmatch(output); err == nil && match != nil {
-		requests, err = strconv.ParseFloat(string(match[1]), 64)
-	}
-	if requests == 0 || requestsFailed.Match(output) {
-		return 0, errors.Join(err, fmt.Errorf("%s %s:\n%s", command, url, output))
-	}
-	after, err := cpuOf(pid)
-	return float64((after - before).Microseconds()) / requests, err
+	return rows
 }

@@ -19,8 +19,10 @@ const (
 // X-Forwarded-* and keeps up to 1,024 idle connections per origin, as dona proxy does.
 type proxySetup struct {
 	*stage
-	origins []string
-	cert    string // path of the listener's certificate, whose key is at cert+".key"; empty = plaintext
+	service   string
+	origins   []string
+	cert      string // path of the listener's certificate, whose key is at cert+".key"; empty = plaintext
+	generated bool   // dona proxy and the rollout have the settings of dona setup
 }
 
 var earlierDona = flag.String("dona", "", "proxy: compare with this dona program, such as an earlier release, instead of the other proxies")
@@ -52,9 +54,12 @@ func (s proxySetup) ifTLS(config string) string {
 }
 
 func (s proxySetup) dona(name, program, address string) (int, func(), error) {
-	args := []string{"proxy", "--host", s.host, "--listen", address, "--service", "web", "--metrics-listen", "127.0.0.1:0"}
+	args := []string{"proxy", "--host", s.host, "--listen", address, "--service", s.service, "--metrics-listen", "127.0.0.1:0"}
 	if s.cert != "" {
 		args = append(args, "--tls-cert", s.cert, "--tls-key", s.cert+".key")
+	}
+	if s.generated {
+		args = append(args, "--sticky", "--no-via", "--max-requests", "10000")
 	}
 	return s.program(name, program, args...)
 }

@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
 	"github.com/dodona-project/dodona/host/loopback"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -23,22 +20,13 @@ func rehearsalJob() ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := build(s.dir, "-ldflags=-s -w", "./cmd/dona", "./cmd/dona-host"); err != nil {
-		return nil, err
-	}
-	if err := s.startHost(); err != nil {
-		return nil, err
-	}
-	client, err := dona.Dial(context.Background(), s.host)
+	client, err := s.startProxyHost()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = client.Close() }()
-	origins, err := s.startOrigins(client)
+	origins, err := s.startOrigins(client, "web", "")
 	if err != nil {
-		return nil, err
-	}
-	if s.conn, err = grpc.NewClient(s.host, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
 		return nil, err
 	}
 	var sides []func() (float64, error)
@@ -70,7 +58,7 @@ func (s *stage) startSite(client *dona.Client, e dona.OwnEndpoint) (measure func
 	if err != nil {
 		return nil, err
 	}
-	measure = func() (float64, error) { return cpuPerRequest(pid, plainLoads[0].command, "http://"+address+"/") }
+	measure = func() (float64, error) { return plainLoads[0].cpuPerRequest(pid, "http://"+address+"/") }
 	return measure, s.until(e.Service+" to respond", func() error {
 		status, err := donav1.NewControlPlaneClient(s.conn).GetStatus(context.Background(), &donav1.GetStatusRequest{Service: e.Service})
 		if err != nil {
