@@ -72,6 +72,9 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	}
 	c := &Client{opts: o, health: hosts.New(len(addresses), o.random), reported: hosts.None,
 		services: map[string]*Service{}, registrations: map[*Registration]struct{}{}}
+	if o.identity != nil {
+		o.credentials = newRolloutCredentials(c)
+	}
 	for _, a := range addresses {
 		h, err := connect(a, o)
 		if err != nil {

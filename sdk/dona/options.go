@@ -23,6 +23,7 @@ type Option func(*options)
 
 type options struct {
 	credentials   credentials.TransportCredentials
+	identity      identity.Source // of credentials; nil unless WithIdentity set them
 	dialer        func(context.Context, string) (net.Conn, error)
 	private       bool // connections of this client alone
 	trustDomain   string
@@ -42,14 +43,17 @@ type options struct {
 
 // WithTransportCredentials sets the credentials for host connections. The default is plaintext.
 func WithTransportCredentials(c credentials.TransportCredentials) Option {
-	return func(o *options) { o.credentials, o.private = c, true }
+	return func(o *options) { o.credentials, o.identity, o.private = c, nil, true }
 }
 
 // WithIdentity uses mTLS for host connections. Each new connection presents the source's
 // current SVID, and the server must be a host in the same trust domain. The source can be an
 // [identity.Rotating], a svidfile.Source or a go-spiffe X509Source.
 func WithIdentity(source identity.Source) Option {
-	return WithTransportCredentials(credentials.NewTLS(identity.ClientTLS(source)))
+	return func(o *options) {
+		o.identity = source
+		o.credentials, o.private = credentials.NewTLS(identity.ClientTLS(source)), true
+	}
 }
 
 // WithDialer sets the function that opens host connections. The default uses TCP.

@@ -27,10 +27,12 @@ const closeDelay = time.Second
 type connGate struct {
 	credentials.TransportCredentials // TLS or plaintext
 
-	opts       Options
-	metrics    *metrics
-	warnings   rate.Sometimes
-	handshakes handshakeQueue
+	opts     Options
+	metrics  *metrics
+	warnings rate.Sometimes
+
+	handshakes        handshakeQueue
+	rolloutHandshakes handshakeQueue // of the clients whose reports decide a rollout
 
 	mu        sync.Mutex
 	total     int
@@ -46,11 +48,14 @@ type peerCounts struct{ connections, calls int }
 func newConnGate(o Options, m *metrics) *connGate {
 	g := &connGate{TransportCredentials: insecure.NewCredentials(), opts: o, metrics: m, handshakes: newHandshakeQueue(), warnings: rate.Sometimes{Interval: 10 * time.Second},
 		peers: map[peerKey]*peerCounts{}, certified: map[*peerConn]struct{}{}}
+	g.rolloutHandshakes = newHandshakeQueue()
 	if o.Revocations != nil {
 		o.Revocations.OnChange(g.closeRevoked)
 	}
 	if o.Identity != nil {
-		g.TransportCredentials = credentials.NewTLS(serverTLS(o.Identity, g.accept))
+		config := serverTLS(o.Identity, g.accept)
+		config.GetConfigForClient = g.paceHello
+		g.TransportCredentials = credentials.NewTLS(config)
 	}
 	return g
 }
@@ -66,15 +71,12 @@ func (g *connGate) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo
 		g.warnings.Do(func() { g.opts.Logger.Warn("rejected a connection", "error", errFull) })
 		return nil, nil, g.reject("full", errFull)
 	}
-	if !g.handshakes.awaitTurn() {
-		if g.opts.OnBacklog != nil {
-			g.opts.OnBacklog()
-		}
+	conn, info, err := g.pacedHandshake(raw)
+	if errors.Is(err, errHandshakeBacklog) {
 		g.releaseConn()
 		g.warnings.Do(func() { g.opts.Logger.Warn("rejected a connection", "error", errHandshakeBacklog) })
 		return nil, nil, g.reject("full", errHandshakeBacklog)
 	}
-	conn, info, err := g.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
 		g.releaseConn()
 		return nil, nil, g.reject("handshake", err)

@@ -37,7 +37,7 @@ type Options struct {
 	Caps        Caps
 	Bounds      Bounds
 	SendTimeout time.Duration
-	OnBacklog   func() // called when a connection is rejected because too many are arriving; optional
+	OnBacklog   func() // called when a connection is delayed or rejected because too many are arriving; optional
 	Memory      func() (used, limit uint64)
 
 	Codec      encoding.CodecV2 // encodes gRPC responses
