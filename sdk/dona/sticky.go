@@ -52,8 +52,8 @@ func (v *visit) begin(service *Service, req *http.Request) {
 	v.tags, v.pins = v.tagStorage[:0], v.pinStorage[:0]
 	value := stickyValue(req.Header)
 	unit, fields, hasFields := strings.Cut(value, ".")
-	if len(unit) != unitLength || len(value) > maxCookieValue {
-		unit, hasFields, v.issued = rand.Text()[:unitLength], false, true
+	if value == "" {
+		unit, v.issued = rand.Text()[:unitLength], true
 	}
 	v.unit, v.seed = unit, hash.Sum(hash.Offset, unit)
 	if !hasFields {
@@ -71,7 +71,8 @@ func (v *visit) begin(service *Service, req *http.Request) {
 	}
 }
 
-// stickyValue returns the value that Request.Cookie would, without its allocations.
+// stickyValue returns the first sticky cookie that has a unit, or "". A browser may send several,
+// such as one of a parent domain. It parses as Request.Cookies does, but does not allocate.
 func stickyValue(h http.Header) string {
 	isInvalid := func(c rune) bool { return c < ' ' || c > '~' || strings.ContainsRune(`"\`, c) }
 	for _, line := range h["Cookie"] {
@@ -84,7 +85,9 @@ func stickyValue(h http.Header) string {
 			if isQuoted {
 				value = value[1 : len(value)-1]
 			}
-			if !strings.ContainsFunc(value, isInvalid) {
+			unit, _, _ := strings.Cut(value, ".")
+			wellFormed := len(unit) == unitLength && len(value) <= maxCookieValue
+			if wellFormed && !strings.ContainsFunc(value, isInvalid) {
 				return value
 			}
 		}

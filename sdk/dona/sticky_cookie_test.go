@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -21,7 +22,7 @@ func TestStickyFieldsKeepTheirFormat(t *testing.T) {
 	var v visit
 	for _, cookie := range []string{unit, unit + "." + tag + ".other"} { // the second reuses the HMAC
 		req := httptest.NewRequest(http.MethodGet, "/", nil)
-		req.Header.Set("Cookie", "a=b; "+stickyCookie+"="+cookie)
+		req.Header.Set("Cookie", "a=b; "+stickyCookie+"=junk; "+stickyCookie+"="+cookie)
 		v.begin(s, req)
 		v.affinity = true
 		v.pin(Endpoint{ID: "web-1", Variant: "v1"})
@@ -35,7 +36,8 @@ func TestStickyFieldsKeepTheirFormat(t *testing.T) {
 }
 
 func TestStickyValueAgreesWithNetHTTP(t *testing.T) {
-	pieces := []string{stickyCookie, stickyCookie + "=", stickyCookie + "=", "=", ";", "; ", " ", "\t", `"`, `\`, "a", "b.c", ",", "é", "\x7f"}
+	const unit = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	pieces := []string{stickyCookie, stickyCookie + "=", stickyCookie + "=" + unit, unit, ".", "=", ";", "; ", " ", "\t", `"`, `\`, "a", "b.c", ",", "é", "\x7f"}
 	rng := rand.New(rand.NewPCG(1, 2))
 	found := 0
 	for range 20_000 {
@@ -48,9 +50,11 @@ func TestStickyValueAgreesWithNetHTTP(t *testing.T) {
 			req.Header.Add("Cookie", line)
 		}
 		want := ""
-		if cookie, err := req.Cookie(stickyCookie); err == nil && cookie.Value != "" {
-			want = cookie.Value
-			found++
+		for _, cookie := range slices.Backward(req.CookiesNamed(stickyCookie)) {
+			if first, _, _ := strings.Cut(cookie.Value, "."); len(first) == unitLength {
+				want = cookie.Value
+				found++
+			}
 		}
 		if got := stickyValue(req.Header); got != want {
 			t.Fatalf("%q: got %q, want %q", req.Header["Cookie"], got, want)
