@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,7 +22,16 @@ var harnessEdits = []correction{
 	{File: "cmd/dona/internal/cli/main_test.go", Old: `"dona": func()`, New: `"released-dona": func()`},
 	// JSON output may gain fields.
 	{File: "cmd/internal/systest/cli/sandbox_test.go", Old: "protojson.Unmarshal(", New: "protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal("},
+	{File: "cmd/internal/systest/verdict/django_test.go", Old: "protojson.Unmarshal(", New: "protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal("},
 }
+
+// newWarnings exempt one warning each from a test that expects none. Input that was accepted may
+// get a warning, if the list of changes has it. The test still checks the exit code.
+var newWarnings = []correction{{
+	File: "cmd/internal/systest/cli/flag_warnings_test.go",
+	Old:  `script)); strings.Contains(out, "warning")`,
+	New:  `script)); strings.Count(out, "warning") > strings.Count(out, "warning: web: rollout: with custom steps")`,
+}}
 
 // quickTests cover the most commands and file formats in the least time.
 const quickTests = "^Test(Scripts|AgainstTheHost|StoreAgainstTheHost|DeclarativeGuide|ServiceFileDirectories|ServiceFileEdits|ValueFlagCommands)$"
@@ -71,7 +81,7 @@ func lockSource(t *testing.T, r release) {
 // only the files that differ, because another checkout may be compiling the others.
 func editTests(t *testing.T, r release) {
 	files := releasedFiles(t, r)
-	for _, edit := range harnessEdits {
+	for _, edit := range slices.Concat(harnessEdits, newWarnings) {
 		text, err := edit.replace(files[edit.File])
 		must(t, err)
 		files[edit.File] = text
