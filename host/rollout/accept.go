@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -102,7 +103,7 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if err := c.o.Audit.Append(tx, service, audit.Entry{Kind: "difference.accept", Actor: actor, Detail: detail}); err != nil {
 		return err
 	}
-	stillDiffers := len(found) == 0 || slices.ContainsFunc(found, func(name string) bool { return !comparison.Covers(all, name) })
+	stillDiffers := len(found) == 0 || slices.ContainsFunc(found, func(name string) bool { return !classify.Covers(all, name) })
 	switch {
 	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted): // the counts so far include the difference
 		return c.compareAgain(tx, service, r)

@@ -14,7 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -66,7 +66,7 @@ func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav
 	list, listErr := pages.List(tx, service, spec)
 	accepted, acceptedErr := rollouts.Accepted(tx, service, spec.CanaryVariant)
 	if spec.MaxLatencyMs > 0 || spec.MaxLatencyRatio > 0 { // an explicit limit replaces the comparison
-		accepted = append(accepted, comparison.Slow.String())
+		accepted = append(accepted, classify.Slow.String())
 	}
 	in := &pluginv1.Rehearsal{Pages: list, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds}
 	return in, cmp.Or(listErr, acceptedErr)

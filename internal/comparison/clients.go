@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -29,7 +30,7 @@ const (
 )
 
 // rowSymptoms is the order of the counters in a row.
-var rowSymptoms = [...]Symptom{Failure, NotFound, ClientError, Denied, RedirectLoop, Redirect, Empty, Slow}
+var rowSymptoms = [...]classify.Symptom{classify.Failure, classify.NotFound, classify.ClientError, classify.Denied, classify.RedirectLoop, classify.Redirect, classify.Empty, classify.Slow}
 
 // trackClient adds a request to the client's row. A table with more than maxRows stops
 // tracking the client with the highest hash, and admits only lower ones from then on. That is
@@ -52,7 +53,7 @@ func trackClient(t *statev1.TrafficState, maxRows int, period int, call Call) {
 	counters[0]++
 	if column := slices.Index(rowSymptoms[:], call.Symptom); column >= 0 {
 		counters[1+column]++
-	} else if call.Symptom == GraphQLError {
+	} else if call.Symptom == classify.GraphQLError {
 		errors := addRow(&t.GraphqlErrors, graphQLRowLen, key[:])
 		errors[0] = min(errors[0], counters[0]-1) + 1 // an older host halves only the other counters
 	}
@@ -103,7 +104,7 @@ func historyOf(row, graphQLErrors []byte) history {
 		h.symptoms[s] = int(row[keyLen+1+column])
 	}
 	if errors := findRow(graphQLErrors, graphQLRowLen, row[:keyLen]); errors != nil {
-		h.symptoms[GraphQLError] = min(int(errors[0]), h.requests)
+		h.symptoms[classify.GraphQLError] = min(int(errors[0]), h.requests)
 	}
 	return h
 }
@@ -124,7 +125,7 @@ func countClients(t *donav1.ComparedTraffic, table, graphQLErrors []byte) {
 			cohort.StickyClients++
 			addClients(cohort, 1, h, &earlier)
 			if period.Cold {
-				earlier[Slow] = 0 // latency is evaluated from scratch after the cold start
+				earlier[classify.Slow] = 0 // latency is evaluated from scratch after the cold start
 			}
 		}
 		for variant, h := range totals {

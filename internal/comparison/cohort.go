@@ -1,6 +1,9 @@
 package comparison
 
-import donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+import (
+	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
 
 // FullShare is all traffic, in basis points.
 const FullShare = 10_000
@@ -12,14 +15,14 @@ var levels = [...]float64{0, 1.0 / 64, 1.0 / 8, 1.0 / 2}
 // history is what one client experienced.
 type history struct {
 	requests int
-	symptoms [None]int
+	symptoms [classify.None]int
 }
 
 // reached holds, for each symptom, how many levels a client has reached in earlier periods.
-type reached [None]int
+type reached [classify.None]int
 
 // find returns nil if the symptom did not occur.
-func find(c *donav1.Cohort, s Symptom) *donav1.SymptomCount { return findNamed(c, s.String()) }
+func find(c *donav1.Cohort, s classify.Symptom) *donav1.SymptomCount { return findNamed(c, s.String()) }
 
 func findNamed(c *donav1.Cohort, symptom string) *donav1.SymptomCount {
 	for _, count := range c.GetSymptoms() {
@@ -30,7 +33,7 @@ func findNamed(c *donav1.Cohort, symptom string) *donav1.SymptomCount {
 	return nil
 }
 
-func findOrAdd(c *donav1.Cohort, s Symptom) *donav1.SymptomCount {
+func findOrAdd(c *donav1.Cohort, s classify.Symptom) *donav1.SymptomCount {
 	count := find(c, s)
 	if count == nil {
 		count = &donav1.SymptomCount{Symptom: s.String()}
@@ -60,7 +63,7 @@ func addAtLevels(counts []uint64, from, to int, n uint64) []uint64 {
 // addClients counts n clients with the same history, and updates earlier.
 func addClients(c *donav1.Cohort, n uint64, h history, earlier *reached) {
 	c.Clients += n
-	for s := range None {
+	for s := range classify.None {
 		if h.symptoms[s] == 0 && earlier[s] == 0 {
 			continue
 		}
@@ -77,7 +80,7 @@ func addClients(c *donav1.Cohort, n uint64, h history, earlier *reached) {
 }
 
 // meanRate is the rate of a symptom if every client has the same weight.
-func meanRate(c *donav1.Cohort, s Symptom) float64 {
+func meanRate(c *donav1.Cohort, s classify.Symptom) float64 {
 	return find(c, s).GetClientRates() / float64(max(c.GetClients(), 1))
 }
 

@@ -11,13 +11,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 var start = time.Unix(1e9, 0)
 
-func call(client uint32, route string, s Symptom) Call {
+func call(client uint32, route string, s classify.Symptom) Call {
 	return Call{Canary: client%2 == 1, Share: FullShare / 2, Client: client, Count: 1, Route: route, Symptom: s, Latency: time.Millisecond}
 }
 
@@ -53,14 +54,14 @@ func TestLikelihoodRatioHasMeanOne(t *testing.T) {
 func TestMillionClientsAndPaths(t *testing.T) {
 	r, random := NewRecorder(nil), rand.New(rand.NewPCG(1, 1))
 	for range 20 {
-		r.Add([]Call{call(random.Uint32(), "GET /cart", None)}, start)
+		r.Add([]Call{call(random.Uint32(), "GET /cart", classify.None)}, start)
 	}
 	batch := make([]Call, 1000)
 	for i := range 1000 {
 		for j := range batch {
-			batch[j] = call(random.Uint32(), "GET /private-"+strconv.Itoa(1000*i+j), None)
+			batch[j] = call(random.Uint32(), "GET /private-"+strconv.Itoa(1000*i+j), classify.None)
 		}
-		batch[0] = call(1, "GET /private", Failure)
+		batch[0] = call(1, "GET /private", classify.Failure)
 		r.Add(batch, start)
 	}
 	stored, err := proto.Marshal(r.ComparisonState)
@@ -71,7 +72,7 @@ func TestMillionClientsAndPaths(t *testing.T) {
 	if len(c.Routes) != 1 || requestsOf(c.Routes[0]) != 20 {
 		t.Errorf("the real route was displaced: %v", c.Routes)
 	}
-	if failed := find(c.All.Canary, Failure); failed.GetRequests() != 1000 || atLevel(failed.GetClients(), 0) != 1 {
+	if failed := find(c.All.Canary, classify.Failure); failed.GetRequests() != 1000 || atLevel(failed.GetClients(), 0) != 1 {
 		t.Errorf("one client must count once: %v", failed)
 	}
 }
@@ -83,12 +84,12 @@ func TestMargins(t *testing.T) {
 	}{
 		"significant but tiny": {func(c *Call, dice float64) {
 			if c.Canary && dice < 0.002 {
-				c.Symptom = Failure
+				c.Symptom = classify.Failure
 			}
 		}, donav1.Verdict_VERDICT_PASS},
 		"one percent": {func(c *Call, dice float64) {
 			if c.Canary && dice < 0.01 {
-				c.Symptom = Failure
+				c.Symptom = classify.Failure
 			}
 		}, donav1.Verdict_VERDICT_BREACH},
 		"slower, below the floor": {func(c *Call, _ float64) {
@@ -98,13 +99,13 @@ func TestMargins(t *testing.T) {
 		}, donav1.Verdict_VERDICT_PASS},
 		"a crash becomes a 400": {func(c *Call, dice float64) {
 			if dice < 0.2 {
-				c.Symptom = map[bool]Symptom{true: ClientError, false: Failure}[c.Canary]
+				c.Symptom = map[bool]classify.Symptom{true: classify.ClientError, false: classify.Failure}[c.Canary]
 			}
 		}, donav1.Verdict_VERDICT_PASS},
 	} {
 		r, random, now := NewRecorder(nil), rand.New(rand.NewPCG(1, 2)), start
 		for range 100_000 {
-			one := call(random.Uint32(), "GET /", None)
+			one := call(random.Uint32(), "GET /", classify.None)
 			one.Client, now = 0, now.Add(time.Millisecond)
 			c.edit(&one, random.Float64())
 			r.Add([]Call{one}, now)
@@ -117,9 +118,9 @@ func TestMargins(t *testing.T) {
 
 func TestCanaryWithoutNormalResponsesDoesNotPass(t *testing.T) {
 	r := NewRecorder(nil)
-	r.Add([]Call{call(3, "GET /", Empty)}, start)
+	r.Add([]Call{call(3, "GET /", classify.Empty)}, start)
 	for range 50 {
-		r.Add([]Call{call(1, "POST /poll", Denied), call(2, "POST /poll", Denied), call(4, "GET /", None)}, start)
+		r.Add([]Call{call(1, "POST /poll", classify.Denied), call(2, "POST /poll", classify.Denied), call(4, "GET /", classify.None)}, start)
 	}
 	if reply := evaluate(t, r, start); ParseAssessment(reply.State).Concern != Widespread {
 		t.Errorf("%s: %s", reply.Verdict, reply.Detail)
@@ -129,9 +130,9 @@ func TestCanaryWithoutNormalResponsesDoesNotPass(t *testing.T) {
 func TestNoEvidenceDoesNotPass(t *testing.T) {
 	r := NewRecorder(nil)
 	for client := range uint32(100) {
-		pinned := call(2*client+1, "GET /", None)
+		pinned := call(2*client+1, "GET /", classify.None)
 		pinned.Pinned = true
-		r.Add([]Call{pinned, call(2*client+2, "GET /", None)}, start)
+		r.Add([]Call{pinned, call(2*client+2, "GET /", classify.None)}, start)
 	}
 	if reply := evaluate(t, r, start); reply.Verdict != donav1.Verdict_VERDICT_MISSING {
 		t.Errorf("the canary served nothing: %s: %s", reply.Verdict, reply.Detail)

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -14,8 +15,8 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 		return "no requests were compared with " + stableName
 	}
 	text := fmt.Sprintf("no worse than %s in %d requests", stableName, a.Compared)
-	stable := max(meanRate(c.GetAll().GetStable(), Failure), meanRate(c.GetUnidentified().GetStable(), Failure))
-	canary := max(meanRate(c.GetAll().GetCanary(), Failure), meanRate(c.GetUnidentified().GetCanary(), Failure))
+	stable := max(meanRate(c.GetAll().GetStable(), classify.Failure), meanRate(c.GetUnidentified().GetStable(), classify.Failure))
+	canary := max(meanRate(c.GetAll().GetCanary(), classify.Failure), meanRate(c.GetUnidentified().GetCanary(), classify.Failure))
 	background := min(stable, canary) // failures that the canary has repaired hide none of its own
 	missed := detectable(a.Compared, background)
 	if c.GetAll().GetCanary().GetRequests() == 0 {

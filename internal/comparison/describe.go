@@ -6,20 +6,21 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // excess estimates how many of the canary's requests had a symptom because of the canary.
-func excess(t *donav1.ComparedTraffic, s Symptom) float64 {
+func excess(t *donav1.ComparedTraffic, s classify.Symptom) float64 {
 	stableRate := float64(find(t.GetStable(), s).GetRequests()) / float64(max(t.GetStable().GetRequests(), 1))
 	return float64(find(t.GetCanary(), s).GetRequests()) - stableRate*float64(t.GetCanary().GetRequests())
 }
 
 // worstRoute returns the route with the largest excess of a symptom, or nil.
-func worstRoute(c *donav1.Comparison, s Symptom) (worst *donav1.ComparedTraffic) {
+func worstRoute(c *donav1.Comparison, s classify.Symptom) (worst *donav1.ComparedTraffic) {
 	most := 1.0
 	for _, route := range slices.Concat(c.GetRoutes(), c.GetRejectedRoutes()) {
-		if n := excess(route, s); n > most && !Covers(c.GetAccepted(), difference(s, route.GetRoute())) {
+		if n := excess(route, s); n > most && !classify.Covers(c.GetAccepted(), difference(s, route.GetRoute())) {
 			worst, most = route, n
 		}
 	}
@@ -56,14 +57,14 @@ type counts struct {
 
 const visitorsUnit = "visitors"
 
-func visitorCounts(t *donav1.ComparedTraffic, s Symptom) counts {
+func visitorCounts(t *donav1.ComparedTraffic, s classify.Symptom) counts {
 	n := counts{unit: visitorsUnit}
 	n.canaryAffected, n.canary = Visitors(t, true, s.String())
 	n.stableAffected, n.stable = Visitors(t, false, s.String())
 	return n
 }
 
-func requestCounts(t *donav1.ComparedTraffic, s Symptom) counts {
+func requestCounts(t *donav1.ComparedTraffic, s classify.Symptom) counts {
 	canary, stable := t.GetCanary(), t.GetStable()
 	return counts{"requests", find(canary, s).GetRequests(), canary.GetRequests(), find(stable, s).GetRequests(), stable.GetRequests()}
 }
@@ -126,9 +127,9 @@ func (f finding) describeMoves(canaryName, stableName string) string {
 func (f finding) magnitude(t *donav1.ComparedTraffic, n counts) string {
 	canary, stable := meanRate(t.GetCanary(), f.symptom), meanRate(t.GetStable(), f.symptom)
 	switch {
-	case f.symptom == Slow:
+	case f.symptom == classify.Slow:
 		return latencies(t)
-	case n.unit == visitorsUnit && n.stableAffected > 0 && matters(canary, stable, symptoms[f.symptom].margin):
+	case n.unit == visitorsUnit && n.stableAffected > 0 && matters(canary, stable, margins[f.symptom].service):
 		return fmt.Sprintf(" (on average in %.1f%% of a visitor's requests, against %.1f%%)", 100*canary, 100*stable)
 	}
 	return ""
@@ -155,27 +156,27 @@ func (f finding) example(c *donav1.Comparison, described *donav1.ComparedTraffic
 }
 
 // statement is the beginning of a reason, such as "GET /cart returned 404".
-func statement(t *donav1.ComparedTraffic, s Symptom) string {
+func statement(t *donav1.ComparedTraffic, s classify.Symptom) string {
 	return cmp.Or(t.GetRoute(), "the service") + " " + predicate(s, find(t.GetCanary(), s).GetCode())
 }
 
-func predicate(s Symptom, code string) string {
+func predicate(s classify.Symptom, code string) string {
 	switch {
-	case s == Slow:
+	case s == classify.Slow:
 		return "was slow"
-	case s == Empty:
+	case s == classify.Empty:
 		return "returned an empty response"
-	case s == GraphQLError:
+	case s == classify.GraphQLError:
 		return "returned GraphQL errors"
-	case s == NotFound && code == "200":
+	case s == classify.NotFound && code == "200":
 		return "returned HTML instead of a script or style sheet"
-	case s == RedirectLoop:
+	case s == classify.RedirectLoop:
 		return "redirected to itself"
-	case s == Redirect:
+	case s == classify.Redirect:
 		return "redirected"
-	case s == Failure && code == "":
+	case s == classify.Failure && code == "":
 		return "failed"
-	case s == Failure:
+	case s == classify.Failure:
 		return "failed (" + code + ")"
 	case code == "":
 		return "returned " + s.String()

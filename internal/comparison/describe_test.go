@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -17,7 +18,7 @@ import (
 func visit(person, draw int, share uint32) Call {
 	random := rand.New(rand.NewPCG(uint64(person), uint64(draw)))
 	return Call{
-		Client: random.Uint32(), Canary: random.Uint32N(FullShare) < share, Share: share, Count: 1, Route: "GET /", Symptom: None,
+		Client: random.Uint32(), Canary: random.Uint32N(FullShare) < share, Share: share, Count: 1, Route: "GET /", Symptom: classify.None,
 		Latency: 10 * time.Millisecond, Sample: &donav1.CallSample{Visitor: uint32(1 + person)},
 	}
 }
@@ -35,7 +36,7 @@ func randomRollout(t *testing.T, seed uint64, check func(reply *pluginv1.Evaluat
 	choose := func(values ...float64) float64 { return values[random.IntN(len(values))] }
 	var (
 		people     = int(choose(2, 8, 40, 400, 5000))
-		symptom    = Symptom(random.IntN(int(None)))
+		symptom    = classify.Symptom(random.IntN(int(classify.None)))
 		background = choose(0, 0, 0.02, 0.3, 0.9)
 		fault      = choose(0, 0.03, 0.2, 1)
 		scope      = random.IntN(4) // 0 = every route, 1 = one route, 2 = a route of the canary, 3 = after a move
@@ -63,7 +64,7 @@ func randomRollout(t *testing.T, seed uint64, check func(reply *pluginv1.Evaluat
 			exposed := []bool{onCanary, onCanary && one.Route == "GET /page-0", one.Route == "GET /new", onCanary != wasOnCanary[person]}[scope]
 			wasOnCanary[person] = onCanary
 			affected := exposed && random.Float64() < fault || random.Float64() < background
-			if affected && symptom == Slow {
+			if affected && symptom == classify.Slow {
 				one.Latency *= 20
 			} else if affected {
 				one.Symptom = symptom
@@ -147,7 +148,7 @@ func TestReasonCountsEachPersonOnce(t *testing.T) {
 			one := visit(person, draw, FullShare/2)
 			one.Pinned = person == 0 && draw == 1
 			if one.Canary != one.Pinned {
-				one.Symptom, one.Code = NotFound, "404"
+				one.Symptom, one.Code = classify.NotFound, "404"
 			}
 			r.Add([]Call{one}, start)
 		}
@@ -159,9 +160,9 @@ func TestReasonCountsEachPersonOnce(t *testing.T) {
 func TestReasonOfABusyRouteCountsRequests(t *testing.T) {
 	r := NewRecorder(nil)
 	for client := range uint32(1200) {
-		one := call(1+client, "GET /", None)
+		one := call(1+client, "GET /", classify.None)
 		if one.Canary && client >= 1120 {
-			one.Symptom, one.Code = Failure, "500"
+			one.Symptom, one.Code = classify.Failure, "500"
 		}
 		r.Add([]Call{one}, start)
 	}
@@ -179,8 +180,8 @@ func TestReasonNamesARouteThatNeverWorked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := NewRecorder(nil)
 			for client := uint32(1); client <= 60; client++ {
-				r.Add([]Call{call(client, "GET /", None)}, start)
-				if script := call(client, c.route(client), NotFound); script.Canary {
+				r.Add([]Call{call(client, "GET /", classify.None)}, start)
+				if script := call(client, c.route(client), classify.NotFound); script.Canary {
 					script.Code = "200"
 					r.Add([]Call{script, script}, start)
 				}
@@ -198,9 +199,9 @@ func TestPromotionNamesTheComparedRoutes(t *testing.T) {
 		r := NewRecorder(nil)
 		for client := uint32(1); client <= 20; client++ {
 			for route := range routes {
-				r.Add([]Call{call(client, fmt.Sprint("GET /a&b-", route), None)}, start)
+				r.Add([]Call{call(client, fmt.Sprint("GET /a&b-", route), classify.None)}, start)
 			}
-			r.Add([]Call{call(2*client, "GET /only-on-stable", None)}, start)
+			r.Add([]Call{call(2*client, "GET /only-on-stable", classify.None)}, start)
 		}
 		expectDetail(t, r, donav1.Verdict_VERDICT_PASS, want)
 		reply := evaluate(t, r, start)

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -120,7 +121,7 @@ func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 			// If the busy clients are all on the canary, most of its requests have no counterpart.
 			share := uint64(min(p.GetBasisPoints(), FullShare-1))
 			counterparts := 2 * p.GetStable().GetRequests() * max(1, share/(FullShare-share))
-			a.Compared += min(p.GetCanary().GetRequests()-find(p.GetCanary(), Failure).GetRequests(), counterparts)
+			a.Compared += min(p.GetCanary().GetRequests()-find(p.GetCanary(), classify.Failure).GetRequests(), counterparts)
 			clients += p.GetCanary().GetClients()
 		}
 		a.ComparedClients += min(clients, t.GetCanary().GetClients())

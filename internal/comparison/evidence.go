@@ -3,6 +3,7 @@ package comparison
 import (
 	"math"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -56,7 +57,7 @@ func logEvidence(periods []*donav1.ComparedPeriod, tableOf func(*donav1.Compared
 
 // clientEvidence is the logarithm of the evidence that a symptom affects more of the canary's
 // clients. Each client counts once for each level, in the period in which it reached it.
-func clientEvidence(periods []*donav1.ComparedPeriod, s Symptom) float64 {
+func clientEvidence(periods []*donav1.ComparedPeriod, s classify.Symptom) float64 {
 	sum := math.Inf(-1)
 	for level := range levels {
 		sum = logAdd(sum, logEvidence(periods, func(p *donav1.ComparedPeriod) (t table) {
@@ -68,14 +69,14 @@ func clientEvidence(periods []*donav1.ComparedPeriod, s Symptom) float64 {
 	return sum - math.Log(float64(len(levels)))
 }
 
-func newlyAffected(c *donav1.Cohort, s Symptom, level int) (affected, of float64) {
+func newlyAffected(c *donav1.Cohort, s classify.Symptom, level int) (affected, of float64) {
 	count := find(c, s)
 	return float64(atLevel(count.GetClients(), level)), float64(c.GetClients()) - float64(atLevel(count.GetEarlierClients(), level))
 }
 
 // requestEvidence treats requests as independent, which those of one client are not. It can
 // justify a closer look, but never a rollback.
-func requestEvidence(periods []*donav1.ComparedPeriod, s Symptom) float64 {
+func requestEvidence(periods []*donav1.ComparedPeriod, s classify.Symptom) float64 {
 	return logEvidence(periods, func(p *donav1.ComparedPeriod) table {
 		canary, stable := p.GetCanary(), p.GetStable()
 		return table{float64(find(canary, s).GetRequests()), float64(canary.GetRequests()), float64(find(stable, s).GetRequests()), float64(stable.GetRequests())}
@@ -96,26 +97,26 @@ func average(periods []*donav1.ComparedPeriod, of func(*donav1.Cohort) float64) 
 	return canary / total, stable / total
 }
 
-func meanRates(periods []*donav1.ComparedPeriod, s Symptom) (canary, stable float64) {
+func meanRates(periods []*donav1.ComparedPeriod, s classify.Symptom) (canary, stable float64) {
 	return average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
 }
 
 // rates returns the rate of a symptom on the canary, and the rate to compare it with. That
 // includes the errors that the canary repairs: a fix can turn a 500 into a 404, and a rejected
 // login into a redirect.
-func rates(periods []*donav1.ComparedPeriod, s Symptom) (canary, baseline float64) {
-	worse := min(s, NotFound+1)
-	if s == Redirect {
-		worse = Redirect
+func rates(periods []*donav1.ComparedPeriod, s classify.Symptom) (canary, baseline float64) {
+	worse := min(s, classify.NotFound+1)
+	if s == classify.Redirect {
+		worse = classify.Redirect
 	}
 	canary, baseline = meanRates(periods, s)
 	// Repaired failures count twice. They raise every other symptom, which the test takes for
 	// evidence, so only the margin separates a hotfix from noise.
-	return canary, baseline + repaired(periods, worse) + repaired(periods, min(s, Failure+1))
+	return canary, baseline + repaired(periods, worse) + repaired(periods, min(s, classify.Failure+1))
 }
 
 // repaired is how much rarer the symptoms before a limit are on the canary.
-func repaired(periods []*donav1.ComparedPeriod, limit Symptom) float64 {
+func repaired(periods []*donav1.ComparedPeriod, limit classify.Symptom) float64 {
 	canary, stable := average(periods, func(c *donav1.Cohort) (sum float64) {
 		for s := range limit {
 			sum += meanRate(c, s)

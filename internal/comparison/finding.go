@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -57,7 +58,7 @@ const (
 type finding struct {
 	kind     findingKind
 	traffic  *donav1.ComparedTraffic // what was tested
-	symptom  Symptom
+	symptom  classify.Symptom
 	concern  Concern
 	evidence float64 // log of the fraction of the required evidence
 	// The rates that were compared, in which every client has the same weight.
@@ -91,11 +92,11 @@ func controlled(t *donav1.ComparedTraffic) []*donav1.ComparedPeriod {
 // worstFinding tests every symptom in every part of the traffic.
 func worstFinding(c *donav1.Comparison) (worst finding) {
 	// A stable variant that is broken for most clients hides the ordinary errors of the service.
-	if all := controlled(c.GetAll()); repaired(all, Slow) > 0.5 && c.GetAll().GetCanary().GetClients() >= minAffected {
-		return examine(c, c.GetAll(), Failure)
+	if all := controlled(c.GetAll()); repaired(all, classify.Slow) > 0.5 && c.GetAll().GetCanary().GetClients() >= minAffected {
+		return examine(c, c.GetAll(), classify.Failure)
 	}
 	for _, t := range append([]*donav1.ComparedTraffic{c.GetAll(), c.GetRecent(), c.GetUnidentified()}, c.GetRoutes()...) {
-		for s := range None {
+		for s := range classify.None {
 			if f := examine(c, t, s); f.concern > worst.concern || f.concern == worst.concern && f.evidence > worst.evidence {
 				worst = f
 			}
@@ -116,10 +117,10 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 // not have served the same routes yet.
 func slowOverall(c *donav1.Comparison) finding {
 	all := c.GetAll()
-	if c.GetCold() || Covers(c.GetAccepted(), Slow.String()) || !slowAt(all, (*donav1.Cohort).GetP50Us) {
+	if c.GetCold() || classify.Covers(c.GetAccepted(), classify.Slow.String()) || !slowAt(all, (*donav1.Cohort).GetP50Us) {
 		return finding{}
 	}
-	return finding{kind: higherMedian, traffic: all, symptom: Slow, concern: Possible}
+	return finding{kind: higherMedian, traffic: all, symptom: classify.Slow, concern: Possible}
 }
 
 // rarelyNormal suspects a canary that has given hardly any normal response, unlike stable. Its
@@ -133,8 +134,8 @@ func rarelyNormal(c *donav1.Comparison) finding {
 	}
 	f := finding{kind: fewNormalResponses, traffic: all, concern: Widespread}
 	most := math.Inf(-1)
-	for s := NotFound; s < Slow; s++ {
-		if n := excess(all, s); n > most && !Covers(c.GetAccepted(), s.String()) {
+	for s := classify.NotFound; s < classify.Slow; s++ {
+		if n := excess(all, s); n > most && !classify.Covers(c.GetAccepted(), s.String()) {
 			f.symptom, most = s, n
 		}
 	}
@@ -143,37 +144,37 @@ func rarelyNormal(c *donav1.Comparison) finding {
 
 // normalResponses counts among the requests that did not fail. It includes slow responses.
 func normalResponses(c *donav1.Cohort, accepted []string) (normal, of float64) {
-	of = float64(c.GetRequests()) - float64(find(c, Failure).GetRequests())
+	of = float64(c.GetRequests()) - float64(find(c, classify.Failure).GetRequests())
 	normal = of
-	for s := NotFound; s < Slow; s++ {
-		if !Covers(accepted, s.String()) {
+	for s := classify.NotFound; s < classify.Slow; s++ {
+		if !classify.Covers(accepted, s.String()) {
 			normal -= float64(find(c, s).GetRequests())
 		}
 	}
 	return normal, of
 }
 
-func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding {
-	if find(t.GetCanary(), s) == nil || s == Slow && !muchSlower(t) || Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
+func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom) finding {
+	if find(t.GetCanary(), s) == nil || s == classify.Slow && !muchSlower(t) || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
 		return finding{}
 	}
 	periods := controlled(t)
-	if s == Slow && !c.GetCold() {
+	if s == classify.Slow && !c.GetCold() {
 		periods = slices.DeleteFunc(periods, (*donav1.ComparedPeriod).GetCold)
 	}
-	margin, required := symptoms[s].partMargin, float64(serviceEvidence+routeEvidence*len(c.GetRoutes()))
+	margin, required := margins[s].part, float64(serviceEvidence+routeEvidence*len(c.GetRoutes()))
 	switch t {
 	case c.GetAll():
-		margin, required = symptoms[s].margin, serviceEvidence
+		margin, required = margins[s].service, serviceEvidence
 	case c.GetRecent():
 		required = recentEvidence
 	case c.GetUnidentified():
-		if margin = unidentifiedMargin; s != Failure {
+		if margin = unidentifiedMargin; s != classify.Failure {
 			periods = slices.DeleteFunc(periods, func(p *donav1.ComparedPeriod) bool { return p.GetBasisPoints() < minUnidentifiedShare })
 		}
 	}
 	canary, baseline := rates(periods, s)
-	if !matters(canary, baseline, margin) || t == c.GetUnidentified() && s != Failure && canary < nearlyAll {
+	if !matters(canary, baseline, margin) || t == c.GetUnidentified() && s != classify.Failure && canary < nearlyAll {
 		return finding{}
 	}
 	f := finding{traffic: t, symptom: s, evidence: clientEvidence(periods, s) - math.Log(required)}
@@ -181,7 +182,7 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s Symptom) finding
 	suspect := affectsMostClients(periods, s) && requestEvidence(periods, s) >= math.Log(suspectFraction*required)
 	affected := find(t.GetCanary(), s)
 	// A canary that has just started may be slow and have a few errors.
-	coldStart := c.GetCold() && (s == Slow || s == Failure && canary-baseline < symptoms[s].partMargin)
+	coldStart := c.GetCold() && (s == classify.Slow || s == classify.Failure && canary-baseline < margins[s].part)
 	switch {
 	case coldStart && (suspect || f.evidence >= 0):
 		f.concern = Likely
@@ -226,7 +227,7 @@ func slowAt(t *donav1.ComparedTraffic, percentile func(*donav1.Cohort) uint64) b
 
 // affectsMostClients reports whether, at some level, the share of affected clients is more
 // than half higher on the canary.
-func affectsMostClients(periods []*donav1.ComparedPeriod, s Symptom) bool {
+func affectsMostClients(periods []*donav1.ComparedPeriod, s classify.Symptom) bool {
 	for level := range levels {
 		canary, stable := average(periods, func(c *donav1.Cohort) float64 {
 			affected, unaffectedBefore := newlyAffected(c, s, level)
@@ -249,8 +250,8 @@ func withoutControl(c *donav1.Comparison) finding {
 		earlier = c.GetUnidentified()
 	}
 	for _, p := range c.GetRecent().GetPeriods() {
-		for s := range None {
-			if p.GetBasisPoints() == FullShare && !Covers(c.GetAccepted(), s.String()) && worseThanEarlier(p, earlier, s) {
+		for s := range classify.None {
+			if p.GetBasisPoints() == FullShare && !classify.Covers(c.GetAccepted(), s.String()) && worseThanEarlier(p, earlier, s) {
 				return finding{
 					traffic: &donav1.ComparedTraffic{Canary: c.GetRecent().GetCanary(), Stable: earlier.GetStable()}, symptom: s, concern: Likely,
 					canaryRate: meanRate(p.GetCanary(), s), stableRate: meanRate(earlier.GetStable(), s),
@@ -261,10 +262,10 @@ func withoutControl(c *donav1.Comparison) finding {
 	return finding{}
 }
 
-func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic, s Symptom) bool {
+func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic, s classify.Symptom) bool {
 	margin := 0.5
-	if s == Failure {
-		margin = symptoms[s].partMargin
+	if s == classify.Failure {
+		margin = margins[s].part
 	}
 	if find(p.GetCanary(), s).GetRequests() < minAffected || !matters(meanRate(p.GetCanary(), s), meanRate(earlier.GetStable(), s), margin) {
 		return false
@@ -273,5 +274,5 @@ func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic,
 		return true
 	}
 	periods := []*donav1.ComparedPeriod{{Canary: p.GetCanary(), Stable: earlier.GetStable()}}
-	return (s == Failure || s == Slow && !p.GetCold()) && requestEvidence(periods, s) >= math.Log(serviceEvidence)
+	return (s == classify.Failure || s == classify.Slow && !p.GetCold()) && requestEvidence(periods, s) >= math.Log(serviceEvidence)
 }

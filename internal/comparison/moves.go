@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -23,7 +24,7 @@ const (
 )
 
 // sessionSymptoms are the responses to a visitor who is not logged in.
-var sessionSymptoms = [...]Symptom{Denied, Redirect}
+var sessionSymptoms = [...]classify.Symptom{classify.Denied, classify.Redirect}
 
 // trackAssignment records a call if it is a visitor's first since a random assignment.
 func (r Recorder) trackAssignment(call Call) {
@@ -34,7 +35,7 @@ func (r Recorder) trackAssignment(call Call) {
 	if visitor == 0 || hasNewUnit || cannotMove {
 		return
 	}
-	if call.Symptom == Redirect && !strings.HasPrefix(call.Route, "GET ") {
+	if call.Symptom == classify.Redirect && !strings.HasPrefix(call.Route, "GET ") {
 		return // the usual response to a form
 	}
 	i := slices.IndexFunc(r.Assignments, func(a *statev1.VisitorAssignment) bool { return a.Visitor == visitor })
@@ -82,7 +83,7 @@ func lostSessions(c *donav1.Comparison) (worst finding) {
 	}
 	both := slices.Concat(forth, back)
 	for _, s := range sessionSymptoms {
-		if Covers(c.GetAccepted(), s.String()) || !worseAfterMove(forth, s) {
+		if classify.Covers(c.GetAccepted(), s.String()) || !worseAfterMove(forth, s) {
 			continue
 		}
 		f := finding{kind: afterMoves, traffic: sumPeriods(both, s), symptom: s, evidence: requestEvidence(both, s) - math.Log(serviceEvidence)}
@@ -106,13 +107,13 @@ func lostSessions(c *donav1.Comparison) (worst finding) {
 	return worst
 }
 
-func worseAfterMove(periods []*donav1.ComparedPeriod, s Symptom) bool {
+func worseAfterMove(periods []*donav1.ComparedPeriod, s classify.Symptom) bool {
 	moved, stayed := rates(periods, s)
 	return matters(moved, stayed, moveMargin)
 }
 
 // sumPeriods adds up the requests of several periods, and those with one symptom.
-func sumPeriods(periods []*donav1.ComparedPeriod, s Symptom) *donav1.ComparedTraffic {
+func sumPeriods(periods []*donav1.ComparedPeriod, s classify.Symptom) *donav1.ComparedTraffic {
 	sum := newTraffic().Counts
 	for _, canary := range []bool{false, true} {
 		total := side(sum, canary)

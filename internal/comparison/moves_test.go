@@ -3,6 +3,7 @@ package comparison
 import (
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -15,7 +16,7 @@ func recordDraws(site, draws int, redirected func(person int, wasOnCanary, onCan
 		for person := range wasOnCanary {
 			normal := visit(100*site+person, draw, FullShare/2)
 			redirect := normal
-			redirect.Symptom, redirect.Code = Redirect, "302"
+			redirect.Symptom, redirect.Code = classify.Redirect, "302"
 			first := normal
 			if redirected(person, wasOnCanary[person], normal.Canary) {
 				first = redirect
@@ -58,7 +59,7 @@ func TestOpenPagesDoNotCountAsStaying(t *testing.T) {
 		for person := range wasOnCanary {
 			poll, first := visit(person, draw, FullShare/2), visit(person, draw, FullShare/2)
 			poll.Sample.OpenPage, poll.Pinned = true, poll.Canary != wasOnCanary[person]
-			first.Symptom, first.Code = Redirect, "302"
+			first.Symptom, first.Code = classify.Redirect, "302"
 			r.Add([]Call{poll, first}, start)
 			wasOnCanary[person] = first.Canary
 		}
@@ -73,7 +74,7 @@ func TestEachAssignmentCountsOnce(t *testing.T) {
 	withoutCookie := visit(2, 0, 5000)
 	withoutCookie.Sample.Source = 1
 	form := visit(3, 0, 5000)
-	form.Route, form.Symptom = "POST /save", Redirect
+	form.Route, form.Symptom = "POST /save", classify.Redirect
 	early, late := visit(1, 0, 5000), visit(1, 1, 5000)
 	r.Add([]Call{early, early, late, early, late, withoutCookie, form}, start)
 	if c := r.Summary(start); requestsOf(c.AfterStable)+requestsOf(c.AfterCanary) != 2 {

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -57,17 +58,12 @@ func addOpinions(total, more *donav1.RouteOpinions) {
 	total.Code = cmp.Or(more.Code, total.Code)
 }
 
-// PairSymptom classifies the canary's status in a pair.
-func PairSymptom(code string) Symptom {
-	return SymptomOf(&donav1.CallOutcome{Code: code}, len(code) == 3 && code[0] == '5')
-}
-
 // worstPairs tests the whole service, and each route on which the canary has never succeeded.
 func worstPairs(c *donav1.Comparison) (worst finding) {
 	all := c.GetSecondOpinions()
 	for _, o := range all {
-		f := finding{kind: differingPairs, pairs: o, symptom: PairSymptom(o.GetCode()), traffic: &donav1.ComparedTraffic{Route: o.GetRoute()}}
-		if o.GetNormal() > 0 || f.symptom == None {
+		f := finding{kind: differingPairs, pairs: o, symptom: classify.Code(o.GetCode()), traffic: &donav1.ComparedTraffic{Route: o.GetRoute()}}
+		if o.GetNormal() > 0 || f.symptom == classify.None {
 			continue
 		}
 		f.concern = pairConcern(o, all[0])

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -39,7 +40,7 @@ type Call struct {
 	Client       uint32 // 0 = no unit
 	Count        uint64 // identical calls; 1 unless Unidentified
 	Route, Code  string
-	Symptom      Symptom
+	Symptom      classify.Symptom
 	Latency      time.Duration // 0 = not measured
 
 	Sample *donav1.CallSample // nil if Unidentified
@@ -84,8 +85,8 @@ func (r Recorder) Add(calls []Call, now time.Time) {
 			r.add(route, routeRows, call)
 		}
 		// A difference that was accepted for a route must not reappear in the service's totals.
-		if call.Symptom != None && call.Route != "" && slices.Contains(r.Accepted, difference(call.Symptom, call.Route)) {
-			call.Symptom, call.Latency = None, 0
+		if call.Symptom != classify.None && call.Route != "" && slices.Contains(r.Accepted, difference(call.Symptom, call.Route)) {
+			call.Symptom, call.Latency = classify.None, 0
 		}
 		r.add(r.All, serviceRows, call)
 		r.add(r.Recent, recentRows, call)
@@ -116,11 +117,11 @@ func (r Recorder) recentAge(now time.Time) time.Duration {
 
 // markSlow compares a normal response with stable's latency for its route, or else for the service.
 func markSlow(call Call, route, service *statev1.TrafficState) Call {
-	if call.Symptom != None {
+	if call.Symptom != classify.None {
 		call.Latency = 0 // an error page says nothing about the speed of the real one
 	}
 	if call.Latency > slowFloor && IsSlow(call.Latency, cmp.Or(histogram(route.GetStableLatency()).quantile(0.5), histogram(service.StableLatency).quantile(0.5))) {
-		call.Symptom = Slow
+		call.Symptom = classify.Slow
 	}
 	return call
 }
@@ -144,7 +145,7 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 	total := side(counts, call.Canary)
 	for _, cohort := range []*donav1.Cohort{total, side(counts.Periods[period], call.Canary)} {
 		h := history{requests: 1}
-		if cohort.Requests += call.Count; call.Symptom != None {
+		if cohort.Requests += call.Count; call.Symptom != classify.None {
 			findOrAdd(cohort, call.Symptom).Requests += call.Count
 			h.symptoms[call.Symptom] = 1
 		}
@@ -152,7 +153,7 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 			addClients(cohort, call.Count, h, &reached{})
 		}
 	}
-	if call.Symptom != None {
+	if call.Symptom != classify.None {
 		find(total, call.Symptom).Code = call.Code
 	}
 	if call.Latency > 0 && call.Canary {

@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -33,7 +34,7 @@ func (r Recorder) route(call Call) *statev1.TrafficState {
 	if i := slices.IndexFunc(r.Routes, matches); i >= 0 {
 		return r.Routes[i]
 	}
-	rejected := call.Symptom == NotFound || call.Symptom == ClientError || call.Symptom == Denied
+	rejected := call.Symptom == classify.NotFound || call.Symptom == classify.ClientError || call.Symptom == classify.Denied
 	known := slices.IndexFunc(r.RejectedRoutes, matches)
 	if rejected && known >= 0 {
 		return r.RejectedRoutes[known]

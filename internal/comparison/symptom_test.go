@@ -6,20 +6,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 func TestSymptomsWithStatus200(t *testing.T) {
 	for _, c := range []struct {
 		sample *donav1.CallSample
-		want   Symptom
+		want   classify.Symptom
 	}{
-		{nil, None},
-		{&donav1.CallSample{Missing: true}, NotFound},
-		{&donav1.CallSample{Missing: true, ForeignAsset: true}, None},
-		{&donav1.CallSample{GraphqlErrors: true}, GraphQLError},
+		{nil, classify.None},
+		{&donav1.CallSample{Missing: true}, classify.NotFound},
+		{&donav1.CallSample{Missing: true, ForeignAsset: true}, classify.None},
+		{&donav1.CallSample{GraphqlErrors: true}, classify.GraphQLError},
 	} {
-		if got := SymptomOf(&donav1.CallOutcome{Code: "200", Sample: c.sample}, false); got != c.want {
+		if got := classify.Call(&donav1.CallOutcome{Code: "200", Sample: c.sample}, false); got != c.want {
 			t.Errorf("%v: got symptom %d, want %d", c.sample, got, c.want)
 		}
 	}
@@ -36,7 +37,7 @@ func TestGraphQLErrorsAreComparedWithStable(t *testing.T) {
 			one := visit(i%100, 0, FullShare/2)
 			one.Route = "POST /graphql"
 			if random.Float64() < map[bool]float64{true: canaryRate, false: stableRate}[one.Canary] {
-				one.Symptom = GraphQLError
+				one.Symptom = classify.GraphQLError
 			}
 			r.Add([]Call{one}, start)
 		}
@@ -52,7 +53,7 @@ func TestSlowHasOneDefinition(t *testing.T) {
 	for canary, slow := range map[time.Duration]bool{18 * time.Millisecond: false, 80 * time.Millisecond: true} {
 		r, now := NewRecorder(nil), start
 		for i := range uint32(4000) {
-			one := call(1+i%400, "GET /", None)
+			one := call(1+i%400, "GET /", classify.None)
 			one.Latency = 8 * time.Millisecond
 			if one.Canary {
 				one.Latency = canary
@@ -72,7 +73,7 @@ func TestSlowHasOneDefinition(t *testing.T) {
 // Hosts of 0.4.0 read and update the same table.
 func TestClientTableKeepsItsLayout(t *testing.T) {
 	r := NewRecorder(nil)
-	for n, s := range []Symptom{Failure, NotFound, ClientError, Denied, RedirectLoop, Redirect, Empty, Slow, GraphQLError} {
+	for n, s := range []classify.Symptom{classify.Failure, classify.NotFound, classify.ClientError, classify.Denied, classify.RedirectLoop, classify.Redirect, classify.Empty, classify.Slow, classify.GraphQLError} {
 		for range n + 1 {
 			r.Add([]Call{call(0x01020305, "", s)}, start)
 		}
@@ -84,14 +85,14 @@ func TestClientTableKeepsItsLayout(t *testing.T) {
 
 func TestVisitorsThatAnOlderHostMissedAreNotReported(t *testing.T) {
 	r := NewRecorder(nil)
-	r.Add([]Call{call(1, "", Failure), call(2, "", None)}, start)
+	r.Add([]Call{call(1, "", classify.Failure), call(2, "", classify.None)}, start)
 	visitors, requests := bytes.Clone(r.All.Visitors), r.All.VisitorRequests
-	r.Add([]Call{call(3, "", Failure)}, start)
+	r.Add([]Call{call(3, "", classify.Failure)}, start)
 	r.All.Visitors, r.All.VisitorRequests = visitors, requests // an older host preserves them
 	for _, want := range []uint64{2, 3} {
 		if affected, of := Visitors(r.Summary(start).All, true, "failure"); affected != want || of != want {
 			t.Errorf("got %d of %d visitors, want %d", affected, of, want)
 		}
-		r.Add([]Call{call(5, "", Failure)}, start)
+		r.Add([]Call{call(5, "", classify.Failure)}, start)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -36,7 +37,7 @@ func trackVisitor(t *statev1.TrafficState, maxRows int, call Call) {
 		key[hashLen] = 1
 	}
 	bits := addRow(&t.Visitors, visitorRowLen, key[:])
-	if call.Symptom != None {
+	if call.Symptom != classify.None {
 		binary.BigEndian.PutUint16(bits, binary.BigEndian.Uint16(bits)|1<<call.Symptom)
 	}
 }
@@ -48,7 +49,7 @@ func countVisitors(t *donav1.ComparedTraffic, table []byte) {
 	for ; len(table) >= visitorRowLen; table = table[visitorRowLen:] {
 		cohort, bits := side(t, table[hashLen] == 1), binary.BigEndian.Uint16(table[keyLen:])
 		cohort.Visitors++
-		for s := range None {
+		for s := range classify.None {
 			if bits&(1<<s) != 0 {
 				findOrAdd(cohort, s).Visitors++
 			}

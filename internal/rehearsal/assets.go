@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/net/html"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -148,7 +148,7 @@ func (v *variant) loadAssets(ctx context.Context, page *url.URL, assets []asset)
 
 // testAsset loads an asset once in each round.
 func (v *variant) testAsset(ctx context.Context, page *url.URL, a asset) (result assetResult, tested bool) {
-	isStatic := routename.StaticExtension(a.url.Path) != "" // its name may contain a hash, or any word
+	isStatic := classify.StaticExtension(a.url.Path) != "" // its name may contain a hash, or any word
 	allowed := isStatic && !safepath.Excluded(a.url.Path, v.exclude) || safepath.Safe(a.url.Path, v.exclude)
 	switch {
 	case isLocal(a.url) && !isLocal(page):

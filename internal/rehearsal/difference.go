@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -88,22 +89,22 @@ func (w *view) inconclusive() bool {
 }
 
 // failureOf describes a response that did not succeed.
-func failureOf(r *response) (comparison.Symptom, string) {
+func failureOf(r *response) (classify.Symptom, string) {
 	switch {
 	case errors.Is(r.err, context.DeadlineExceeded):
-		return comparison.Failure, fmt.Sprintf("does not finish within %s", requestTimeout)
+		return classify.Failure, fmt.Sprintf("does not finish within %s", requestTimeout)
 	case r.err != nil:
-		return comparison.Failure, "gives no valid response"
+		return classify.Failure, "gives no valid response"
 	case r.loops:
-		return comparison.RedirectLoop, "redirects in a loop"
+		return classify.RedirectLoop, "redirects in a loop"
 	case r.redirect != nil && leavesSite(r.url, r.redirect):
-		return comparison.Redirect, fmt.Sprintf("redirects to %.100s", r.redirect.Scheme+"://"+r.redirect.Host)
+		return classify.Redirect, fmt.Sprintf("redirects to %.100s", r.redirect.Scheme+"://"+r.redirect.Host)
 	case r.redirect != nil:
-		return comparison.Redirect, "redirects to " + routeOf(r.redirect)
+		return classify.Redirect, "redirects to " + routeOf(r.redirect)
 	}
-	symptom := comparison.SymptomOf(&donav1.CallOutcome{Code: strconv.Itoa(r.status)}, r.status >= http.StatusInternalServerError)
-	if symptom == comparison.None { // such as 304, which no request asked for
-		symptom = comparison.ClientError
+	symptom := classify.Call(&donav1.CallOutcome{Code: strconv.Itoa(r.status)}, r.status >= http.StatusInternalServerError)
+	if symptom == classify.None { // such as 304, which no request asked for
+		symptom = classify.ClientError
 	}
 	return symptom, fmt.Sprintf("returns %d", r.status)
 }
@@ -117,7 +118,7 @@ func lostToEntryPage(stable, canary *view) *loss {
 	if !isEntryPage(canary.url) || isEntryPage(stable.url) {
 		return nil
 	}
-	return &loss{symptom: comparison.Redirect.String(), what: "redirects to " + routeOf(canary.url)}
+	return &loss{symptom: classify.Redirect.String(), what: "redirects to " + routeOf(canary.url)}
 }
 
 func lostMediaType(stable, canary *view) *loss {
@@ -192,7 +193,7 @@ func lostOutline(stable, canary *view) *loss {
 	case after.kind != before.kind:
 		return &loss{comparison.LostMediaType, "returns " + after.kind, "returns " + before.kind}
 	case before.hasItems && after.emptyLists && !after.hasItems:
-		return &loss{comparison.Empty.String(), "returns an empty JSON list", "has items"}
+		return &loss{classify.Empty.String(), "returns an empty JSON list", "has items"}
 	}
 	return nil
 }
@@ -204,5 +205,5 @@ func lostSize(stable, canary *view) *loss {
 	if !shrank && !vanished {
 		return nil
 	}
-	return &loss{comparison.Empty.String(), fmt.Sprintf("returns only %d bytes", canary.size), fmt.Sprintf("returns %d", stable.size)}
+	return &loss{classify.Empty.String(), fmt.Sprintf("returns only %d bytes", canary.size), fmt.Sprintf("returns %d", stable.size)}
 }

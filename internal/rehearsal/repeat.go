@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 )
 
@@ -51,7 +52,7 @@ func (r *run) findTrend(ctx context.Context) *loss {
 		return nil
 	}
 	patience := coldStartTime
-	if first.symptom == comparison.Slow.String() {
+	if first.symptom == classify.Slow.String() {
 		patience = slowStartTime
 	}
 	_ = backoff.Sleep(ctx, max(patience, r.warmup)-time.Since(r.began)) // the caller checks ctx
@@ -111,12 +112,12 @@ func fails(w *view) bool {
 }
 
 func (r *run) trendOf(s series) *loss {
-	failure, slow := comparison.Failure.String(), comparison.Slow.String()
+	failure, slow := classify.Failure.String(), classify.Slow.String()
 	failsMore := s.canaryFailed >= minFailures && s.canaryFailed >= failureRatio*(s.stableFailed+1)
-	if failsMore && !comparison.Covers(r.accepted, failure) {
+	if failsMore && !classify.Covers(r.accepted, failure) {
 		return &loss{failure, fmt.Sprintf("fails %d of %d requests (%s)", s.canaryFailed, s.pairs, s.lastFailure), fmt.Sprintf("fails %d", s.stableFailed)}
 	}
-	if len(s.canaryLatency) < minPairs || comparison.Covers(r.accepted, slow) {
+	if len(s.canaryLatency) < minPairs || classify.Covers(r.accepted, slow) {
 		return nil
 	}
 	stable, canary := median(s.stableLatency), median(s.canaryLatency)

@@ -11,8 +11,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -47,10 +46,10 @@ type page struct {
 }
 
 // route is the name under which a difference is accepted.
-func (p *page) route() string { return routename.Of("GET", p.url.Path) }
+func (p *page) route() string { return classify.Route("GET", p.url.Path) }
 
 // routeOf names a redirect's target without its IDs and tokens.
-func routeOf(u *url.URL) string { return strings.TrimPrefix(routename.Of("GET", u.Path), "GET ") }
+func routeOf(u *url.URL) string { return strings.TrimPrefix(classify.Route("GET", u.Path), "GET ") }
 
 // A run is one rehearsal.
 type run struct {
@@ -97,7 +96,7 @@ func (r *run) attempt(ctx context.Context, p *page) {
 	if canary.unreachable() {
 		r.unreachable = canary.err
 	}
-	p.loss = firstLoss(stable, canary, func(symptom string) bool { return comparison.Covers(r.accepted, symptom+":"+p.route()) })
+	p.loss = firstLoss(stable, canary, func(symptom string) bool { return classify.Covers(r.accepted, symptom+":"+p.route()) })
 	switch {
 	case p.loss == nil:
 		p.passed = canary.succeeded()
@@ -146,7 +145,7 @@ func (r *run) findDifferences(ctx context.Context) []*page {
 
 func (r *run) isProven(p *page) bool {
 	patience := startTime
-	if p.loss.symptom == comparison.Failure.String() {
+	if p.loss.symptom == classify.Failure.String() {
 		patience = coldStartTime
 	}
 	return p.attempts >= minAttempts && time.Since(r.began) >= max(patience, r.warmup)

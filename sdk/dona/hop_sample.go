@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
@@ -41,7 +41,7 @@ func (a *attempt) sample(complete bool) (s report.Sample) {
 	if a.method != "" {
 		return s
 	}
-	s.Route = routename.Of(a.req.Method, a.req.URL.Path)
+	s.Route = classify.Route(a.req.Method, a.req.URL.Path)
 	if a.resp != nil {
 		a.describeResponse(&s, complete)
 	}

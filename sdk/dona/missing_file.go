@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
@@ -57,7 +57,7 @@ func (k requestKind) missing(resp *http.Response) bool {
 // therefore exist in only one variant. APIs serve JSON and images too, so those require a sign
 // of a page.
 func (s *Service) isPageFile(req *http.Request, kind requestKind) bool {
-	switch ext := routename.StaticExtension(req.URL.Path); {
+	switch ext := classify.StaticExtension(req.URL.Path); {
 	case ext == "", !isRead(req):
 		return false
 	case ext == ".json":

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
@@ -66,7 +66,7 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 // isRepeatable reports whether Dodona may send a GET or HEAD request of its own to the same URL.
 // It leaves out static files, whose names belong to one version.
 func isRepeatable(req *http.Request, exclude []string) bool {
-	extension := routename.StaticExtension(req.URL.Path)
+	extension := classify.StaticExtension(req.URL.Path)
 	isStatic := extension != "" && extension != ".json"
 	isStateful := hasBody(req) || req.Header.Get("Upgrade") != "" || isSocketIO(req.URL)
 	if isStatic || isStateful {
@@ -89,7 +89,7 @@ func (h *hop) learn(req *http.Request, resp *http.Response) {
 	client := visits.NewClient(unit, h.clientNetwork(req))
 	success := succeeded(resp) && !endsSession(resp)
 	redirect := !success && resp.StatusCode/100 == 3
-	state.routes.Add(routename.Of(req.Method, req.URL.Path), client, success, redirect)
+	state.routes.Add(classify.Route(req.Method, req.URL.Path), client, success, redirect)
 	page := pageOf(req, resp)
 	if page == nil {
 		return

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -35,7 +35,7 @@ func pairSymptom(status int) (symptom string, replace bool) {
 // secondOpinion reports the canary's response to a repeatable request. If that has a symptom on a
 // route that works on stable, it sends the request there too. It returns the visitor's response.
 func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *http.Response, settings *donav1.RehearsalSettings) *http.Response {
-	s, route := h.service, routename.Of(req.Method, req.URL.Path)
+	s, route := h.service, classify.Route(req.Method, req.URL.Path)
 	symptom, replace := pairSymptom(resp.StatusCode)
 	accepted := slices.Contains(settings.Accepted, symptom) || slices.Contains(settings.Accepted, symptom+":"+route)
 	version := s.current.Load().program.Version()

@@ -194,6 +194,65 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
 }
 
+// RedirectKind is where a redirect leads.
+type RedirectKind int32
+
+const (
+	RedirectKind_REDIRECT_KIND_UNSPECIFIED RedirectKind = 0 // no valid redirect, or an older caller
+	RedirectKind_REDIRECT_KIND_WITHIN_SITE RedirectKind = 1
+	RedirectKind_REDIRECT_KIND_ENTRY_PAGE  RedirectKind = 2 // a login, installer or maintenance page
+	RedirectKind_REDIRECT_KIND_OTHER_SITE  RedirectKind = 3
+	RedirectKind_REDIRECT_KIND_LOCAL       RedirectKind = 4 // another site, on the visitor's own machine
+	RedirectKind_REDIRECT_KIND_LOOP        RedirectKind = 5 // the same page
+)
+
+// Enum value maps for RedirectKind.
+var (
+	RedirectKind_name = map[int32]string{
+		0: "REDIRECT_KIND_UNSPECIFIED",
+		1: "REDIRECT_KIND_WITHIN_SITE",
+		2: "REDIRECT_KIND_ENTRY_PAGE",
+		3: "REDIRECT_KIND_OTHER_SITE",
+		4: "REDIRECT_KIND_LOCAL",
+		5: "REDIRECT_KIND_LOOP",
+	}
+	RedirectKind_value = map[string]int32{
+		"REDIRECT_KIND_UNSPECIFIED": 0,
+		"REDIRECT_KIND_WITHIN_SITE": 1,
+		"REDIRECT_KIND_ENTRY_PAGE":  2,
+		"REDIRECT_KIND_OTHER_SITE":  3,
+		"REDIRECT_KIND_LOCAL":       4,
+		"REDIRECT_KIND_LOOP":        5,
+	}
+)
+
+func (x RedirectKind) Enum() *RedirectKind {
+	p := new(RedirectKind)
+	*p = x
+	return p
+}
+
+func (x RedirectKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RedirectKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[3].Descriptor()
+}
+
+func (RedirectKind) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[3]
+}
+
+func (x RedirectKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RedirectKind.Descriptor instead.
+func (RedirectKind) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+}
+
 type ConfigSnapshot_Form int32
 
 const (
@@ -230,11 +289,11 @@ func (x ConfigSnapshot_Form) String() string {
 }
 
 func (ConfigSnapshot_Form) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[3].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[4].Descriptor()
 }
 
 func (ConfigSnapshot_Form) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[3]
+	return &file_dona_v1_control_proto_enumTypes[4]
 }
 
 func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
@@ -285,11 +344,11 @@ func (x ConfigSnapshot_Section) String() string {
 }
 
 func (ConfigSnapshot_Section) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[4].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
 }
 
 func (ConfigSnapshot_Section) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[4]
+	return &file_dona_v1_control_proto_enumTypes[5]
 }
 
 func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
@@ -337,11 +396,11 @@ func (x LastResortEndpoint_Cause) String() string {
 }
 
 func (LastResortEndpoint_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
 }
 
 func (LastResortEndpoint_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[5]
+	return &file_dona_v1_control_proto_enumTypes[6]
 }
 
 func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
@@ -441,11 +500,11 @@ func (x Condition_Operator) String() string {
 }
 
 func (Condition_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
 }
 
 func (Condition_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[6]
+	return &file_dona_v1_control_proto_enumTypes[7]
 }
 
 func (x Condition_Operator) Number() protoreflect.EnumNumber {
@@ -526,11 +585,11 @@ func (x TargetingRule_Operator) String() string {
 }
 
 func (TargetingRule_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
 }
 
 func (TargetingRule_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[7]
+	return &file_dona_v1_control_proto_enumTypes[8]
 }
 
 func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
@@ -575,11 +634,11 @@ func (x AuditEvent_Decision) String() string {
 }
 
 func (AuditEvent_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
 }
 
 func (AuditEvent_Decision) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[8]
+	return &file_dona_v1_control_proto_enumTypes[9]
 }
 
 func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
@@ -624,11 +683,11 @@ func (x AnalysisQuery_When) String() string {
 }
 
 func (AnalysisQuery_When) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
 }
 
 func (AnalysisQuery_When) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[9]
+	return &file_dona_v1_control_proto_enumTypes[10]
 }
 
 func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
@@ -701,11 +760,11 @@ func (x ControlRolloutRequest_Action) String() string {
 }
 
 func (ControlRolloutRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
 }
 
 func (ControlRolloutRequest_Action) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[10]
+	return &file_dona_v1_control_proto_enumTypes[11]
 }
 
 func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
@@ -768,11 +827,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[11]
+	return &file_dona_v1_control_proto_enumTypes[12]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -820,11 +879,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[12]
+	return &file_dona_v1_control_proto_enumTypes[13]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -878,11 +937,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[13]
+	return &file_dona_v1_control_proto_enumTypes[14]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -930,11 +989,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -3269,6 +3328,8 @@ type Page struct {
 	MediaType     string `protobuf:"bytes,2,opt,name=media_type,json=mediaType,proto3" json:"media_type,omitempty"`    // of stable's response; empty = unknown
 	CorsOrigin    string `protobuf:"bytes,3,opt,name=cors_origin,json=corsOrigin,proto3" json:"cors_origin,omitempty"` // an Origin that stable allowed; empty = none
 	Visits        uint64 `protobuf:"varint,4,opt,name=visits,proto3" json:"visits,omitempty"`                          // in a report, since the previous one; otherwise halved every week
+	Addresses     uint32 `protobuf:"varint,5,opt,name=addresses,proto3" json:"addresses,omitempty"`                    // how many client addresses have requested it; 0 = unknown
+	Listed        bool   `protobuf:"varint,6,opt,name=listed,proto3" json:"listed,omitempty"`                          // in a rehearsal: it is in rehearse_paths, or is the site's first page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3329,6 +3390,20 @@ func (x *Page) GetVisits() uint64 {
 		return x.Visits
 	}
 	return 0
+}
+
+func (x *Page) GetAddresses() uint32 {
+	if x != nil {
+		return x.Addresses
+	}
+	return 0
+}
+
+func (x *Page) GetListed() bool {
+	if x != nil {
+		return x.Listed
+	}
+	return false
 }
 
 // The canary's responses to the safe requests of one route, and stable's to their copies.
@@ -7995,7 +8070,7 @@ func (x *AttestationReply) GetOmitted() string {
 type Comparison struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	All    *ComparedTraffic       `protobuf:"bytes,1,opt,name=all,proto3" json:"all,omitempty"`       // since the first step
-	Routes []*ComparedTraffic     `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"` // up to 32 routes that many clients have used, busiest first
+	Routes []*ComparedTraffic     `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"` // up to 32, busiest first; one with few visitors has a hash as its path
 	Recent *ComparedTraffic       `protobuf:"bytes,3,opt,name=recent,proto3" json:"recent,omitempty"` // about the last minute of the step; at first, only a period at 100% is listed
 	// Calls from xDS clients and from callers up to 0.3.0, which report no clients, paths or
 	// response lengths. They are not included in all.
@@ -8012,9 +8087,12 @@ type Comparison struct {
 	AfterCanary *ComparedTraffic `protobuf:"bytes,9,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
 	// With StartRolloutRequest.rehearse: first the whole service, and then up to 32 routes on which
 	// pairs differed and the canary has never succeeded.
-	SecondOpinions []*RouteOpinions `protobuf:"bytes,10,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	SecondOpinions   []*RouteOpinions `protobuf:"bytes,10,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
+	FailedRoutes     []*FailedRoute   `protobuf:"bytes,11,rep,name=failed_routes,json=failedRoutes,proto3" json:"failed_routes,omitempty"`              // up to 64
+	UntestedRoutes   uint32           `protobuf:"varint,12,opt,name=untested_routes,json=untestedRoutes,proto3" json:"untested_routes,omitempty"`       // how many routes have worked on stable, and had no request on the canary
+	BlockedAddresses uint32           `protobuf:"varint,13,opt,name=blocked_addresses,json=blockedAddresses,proto3" json:"blocked_addresses,omitempty"` // anonymous clients that only the canary blocks; their requests are not compared
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
@@ -8117,6 +8195,178 @@ func (x *Comparison) GetSecondOpinions() []*RouteOpinions {
 	return nil
 }
 
+func (x *Comparison) GetFailedRoutes() []*FailedRoute {
+	if x != nil {
+		return x.FailedRoutes
+	}
+	return nil
+}
+
+func (x *Comparison) GetUntestedRoutes() uint32 {
+	if x != nil {
+		return x.UntestedRoutes
+	}
+	return 0
+}
+
+func (x *Comparison) GetBlockedAddresses() uint32 {
+	if x != nil {
+		return x.BlockedAddresses
+	}
+	return 0
+}
+
+// FailedRoute is a route, or one page of it, that has worked on stable and only failed on the canary.
+type FailedRoute struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as "GET /cart". A hash stands for a query, as in "GET /?#1a2b3c4d", and for a path that
+	// few visitors use, as in "POST /#1a2b3c4d".
+	Route            string       `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"`
+	Symptom          string       `protobuf:"bytes,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Code             string       `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`                                                  // of the canary's latest response
+	Redirect         RedirectKind `protobuf:"varint,4,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`               // likewise
+	Failures         uint32       `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`                                         // on the canary
+	SharedFailures   uint32       `protobuf:"varint,6,opt,name=shared_failures,json=sharedFailures,proto3" json:"shared_failures,omitempty"`       // of those, while stable was failing, or of a client that fails there too
+	Clients          uint32       `protobuf:"varint,7,opt,name=clients,proto3" json:"clients,omitempty"`                                           // with failures that are not shared; at most 8 are counted
+	Regressions      uint32       `protobuf:"varint,8,opt,name=regressions,proto3" json:"regressions,omitempty"`                                   // how often one of them succeeded on stable, and failed on the canary next
+	RegressedClients uint32       `protobuf:"varint,9,opt,name=regressed_clients,json=regressedClients,proto3" json:"regressed_clients,omitempty"` // those of the clients for which it works on stable
+	StableSuccesses  uint32       `protobuf:"varint,10,opt,name=stable_successes,json=stableSuccesses,proto3" json:"stable_successes,omitempty"`   // both are halved as they grow; 0 = it worked before the rollout
+	StableFailures   uint32       `protobuf:"varint,11,opt,name=stable_failures,json=stableFailures,proto3" json:"stable_failures,omitempty"`
+	Interleaved      bool         `protobuf:"varint,12,opt,name=interleaved,proto3" json:"interleaved,omitempty"`                      // stable served it between two of the failures
+	FirstUnixMs      int64        `protobuf:"varint,13,opt,name=first_unix_ms,json=firstUnixMs,proto3" json:"first_unix_ms,omitempty"` // when the failures were reported
+	LastUnixMs       int64        `protobuf:"varint,14,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *FailedRoute) Reset() {
+	*x = FailedRoute{}
+	mi := &file_dona_v1_control_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedRoute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedRoute) ProtoMessage() {}
+
+func (x *FailedRoute) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
+func (*FailedRoute) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *FailedRoute) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *FailedRoute) GetSymptom() string {
+	if x != nil {
+		return x.Symptom
+	}
+	return ""
+}
+
+func (x *FailedRoute) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *FailedRoute) GetRedirect() RedirectKind {
+	if x != nil {
+		return x.Redirect
+	}
+	return RedirectKind_REDIRECT_KIND_UNSPECIFIED
+}
+
+func (x *FailedRoute) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetSharedFailures() uint32 {
+	if x != nil {
+		return x.SharedFailures
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetClients() uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetRegressions() uint32 {
+	if x != nil {
+		return x.Regressions
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetRegressedClients() uint32 {
+	if x != nil {
+		return x.RegressedClients
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetStableSuccesses() uint32 {
+	if x != nil {
+		return x.StableSuccesses
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetStableFailures() uint32 {
+	if x != nil {
+		return x.StableFailures
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetInterleaved() bool {
+	if x != nil {
+		return x.Interleaved
+	}
+	return false
+}
+
+func (x *FailedRoute) GetFirstUnixMs() int64 {
+	if x != nil {
+		return x.FirstUnixMs
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetLastUnixMs() int64 {
+	if x != nil {
+		return x.LastUnixMs
+	}
+	return 0
+}
+
 // The calls of one route, or of the whole service.
 type ComparedTraffic struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -8132,7 +8382,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8144,7 +8394,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8157,7 +8407,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -8201,7 +8451,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8213,7 +8463,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8226,7 +8476,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -8277,7 +8527,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8289,7 +8539,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8302,7 +8552,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -8374,7 +8624,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8386,7 +8636,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8399,7 +8649,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -8459,7 +8709,7 @@ type CallSample struct {
 	Route             string                 `protobuf:"bytes,3,opt,name=route,proto3" json:"route,omitempty"`                                                      // the method and the path without its IDs, or a gRPC method; at most 128 bytes
 	Pinned            bool                   `protobuf:"varint,4,opt,name=pinned,proto3" json:"pinned,omitempty"`                                                   // assigned to the other variant, but served by the variant of its page
 	Empty             bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`                                                     // status 200 without a body
-	RedirectLoop      bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"`                   // a redirect to the request's own path
+	RedirectLoop      bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"`                   // a redirect to the request's own page
 	ForeignAsset      bool                   `protobuf:"varint,7,opt,name=foreign_asset,json=foreignAsset,proto3" json:"foreign_asset,omitempty"`                   // a missing static file that may belong to the other variant
 	Trial             bool                   `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`                                                     // part of a standby trial; basis_points is the standby's chance
 	Missing           bool                   `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`                                                 // status 200 with an HTML page in place of a script or a style sheet
@@ -8468,13 +8718,20 @@ type CallSample struct {
 	Source            uint32                 `protobuf:"fixed32,12,opt,name=source,proto3" json:"source,omitempty"`                                                 // a hash of visitor_key and the client's address, unless the request brought a unit; 0 = unknown
 	PageWithoutSticky bool                   `protobuf:"varint,13,opt,name=page_without_sticky,json=pageWithoutSticky,proto3" json:"page_without_sticky,omitempty"` // a browser loaded a page through a proxy without sticky sessions
 	OpenPage          bool                   `protobuf:"varint,14,opt,name=open_page,json=openPage,proto3" json:"open_page,omitempty"`                              // a request of an open page, which stays with that page's variant whatever it is assigned
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	Query             uint32                 `protobuf:"fixed32,15,opt,name=query,proto3" json:"query,omitempty"`                                                   // a hash of the query without its IDs, which tells the pages of a route apart; 0 = none
+	Redirect          RedirectKind           `protobuf:"varint,16,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`
+	RedirectRoute     uint32                 `protobuf:"fixed32,17,opt,name=redirect_route,json=redirectRoute,proto3" json:"redirect_route,omitempty"` // with REDIRECT_KIND_WITHIN_SITE, a hash of the target's route
+	AnonymousRead     bool                   `protobuf:"varint,18,opt,name=anonymous_read,json=anonymousRead,proto3" json:"anonymous_read,omitempty"`  // an outside client's GET or HEAD without cookies or credentials
+	// With RehearsalSettings, a proxy also knows how the page did on stable before the rollout.
+	WorksOnStable   bool `protobuf:"varint,19,opt,name=works_on_stable,json=worksOnStable,proto3" json:"works_on_stable,omitempty"`       // it usually succeeded
+	WorkedForClient bool `protobuf:"varint,20,opt,name=worked_for_client,json=workedForClient,proto3" json:"worked_for_client,omitempty"` // so did this client's latest request for it
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8486,7 +8743,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8499,7 +8756,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -8596,6 +8853,48 @@ func (x *CallSample) GetPageWithoutSticky() bool {
 func (x *CallSample) GetOpenPage() bool {
 	if x != nil {
 		return x.OpenPage
+	}
+	return false
+}
+
+func (x *CallSample) GetQuery() uint32 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
+}
+
+func (x *CallSample) GetRedirect() RedirectKind {
+	if x != nil {
+		return x.Redirect
+	}
+	return RedirectKind_REDIRECT_KIND_UNSPECIFIED
+}
+
+func (x *CallSample) GetRedirectRoute() uint32 {
+	if x != nil {
+		return x.RedirectRoute
+	}
+	return 0
+}
+
+func (x *CallSample) GetAnonymousRead() bool {
+	if x != nil {
+		return x.AnonymousRead
+	}
+	return false
+}
+
+func (x *CallSample) GetWorksOnStable() bool {
+	if x != nil {
+		return x.WorksOnStable
+	}
+	return false
+}
+
+func (x *CallSample) GetWorkedForClient() bool {
+	if x != nil {
+		return x.WorkedForClient
 	}
 	return false
 }
@@ -8878,14 +9177,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05pages\x18\x02 \x03(\v2\r.dona.v1.PageR\x05pages\x122\n" +
 	"\bopinions\x18\x03 \x03(\v2\x16.dona.v1.RouteOpinionsR\bopinions\x12%\n" +
 	"\x0ecanary_variant\x18\x04 \x01(\tR\rcanaryVariant\x12%\n" +
-	"\x0econfig_version\x18\x05 \x01(\x04R\rconfigVersion\"p\n" +
+	"\x0econfig_version\x18\x05 \x01(\x04R\rconfigVersion\"\xa6\x01\n" +
 	"\x04Page\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1d\n" +
 	"\n" +
 	"media_type\x18\x02 \x01(\tR\tmediaType\x12\x1f\n" +
 	"\vcors_origin\x18\x03 \x01(\tR\n" +
 	"corsOrigin\x12\x16\n" +
-	"\x06visits\x18\x04 \x01(\x04R\x06visits\"\xaa\x01\n" +
+	"\x06visits\x18\x04 \x01(\x04R\x06visits\x12\x1c\n" +
+	"\taddresses\x18\x05 \x01(\rR\taddresses\x12\x16\n" +
+	"\x06listed\x18\x06 \x01(\bR\x06listed\"\xaa\x01\n" +
 	"\rRouteOpinions\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x16\n" +
 	"\x06normal\x18\x02 \x01(\x04R\x06normal\x12\x1a\n" +
@@ -9404,7 +9705,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x88\x04\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x99\x05\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -9417,7 +9718,27 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fafter_stable\x18\b \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterStable\x12;\n" +
 	"\fafter_canary\x18\t \x01(\v2\x18.dona.v1.ComparedTrafficR\vafterCanary\x12?\n" +
 	"\x0fsecond_opinions\x18\n" +
-	" \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\"\xac\x01\n" +
+	" \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\x129\n" +
+	"\rfailed_routes\x18\v \x03(\v2\x14.dona.v1.FailedRouteR\ffailedRoutes\x12'\n" +
+	"\x0funtested_routes\x18\f \x01(\rR\x0euntestedRoutes\x12+\n" +
+	"\x11blocked_addresses\x18\r \x01(\rR\x10blockedAddresses\"\xee\x03\n" +
+	"\vFailedRoute\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
+	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x12\n" +
+	"\x04code\x18\x03 \x01(\tR\x04code\x121\n" +
+	"\bredirect\x18\x04 \x01(\x0e2\x15.dona.v1.RedirectKindR\bredirect\x12\x1a\n" +
+	"\bfailures\x18\x05 \x01(\rR\bfailures\x12'\n" +
+	"\x0fshared_failures\x18\x06 \x01(\rR\x0esharedFailures\x12\x18\n" +
+	"\aclients\x18\a \x01(\rR\aclients\x12 \n" +
+	"\vregressions\x18\b \x01(\rR\vregressions\x12+\n" +
+	"\x11regressed_clients\x18\t \x01(\rR\x10regressedClients\x12)\n" +
+	"\x10stable_successes\x18\n" +
+	" \x01(\rR\x0fstableSuccesses\x12'\n" +
+	"\x0fstable_failures\x18\v \x01(\rR\x0estableFailures\x12 \n" +
+	"\vinterleaved\x18\f \x01(\bR\vinterleaved\x12\"\n" +
+	"\rfirst_unix_ms\x18\r \x01(\x03R\vfirstUnixMs\x12 \n" +
+	"\flast_unix_ms\x18\x0e \x01(\x03R\n" +
+	"lastUnixMs\"\xac\x01\n" +
 	"\x0fComparedTraffic\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12'\n" +
 	"\x06canary\x18\x02 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
@@ -9443,7 +9764,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xab\x03\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\x96\x05\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -9460,7 +9781,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avisitor\x18\v \x01(\aR\avisitor\x12\x16\n" +
 	"\x06source\x18\f \x01(\aR\x06source\x12.\n" +
 	"\x13page_without_sticky\x18\r \x01(\bR\x11pageWithoutSticky\x12\x1b\n" +
-	"\topen_page\x18\x0e \x01(\bR\bopenPage*\x90\x01\n" +
+	"\topen_page\x18\x0e \x01(\bR\bopenPage\x12\x14\n" +
+	"\x05query\x18\x0f \x01(\aR\x05query\x121\n" +
+	"\bredirect\x18\x10 \x01(\x0e2\x15.dona.v1.RedirectKindR\bredirect\x12%\n" +
+	"\x0eredirect_route\x18\x11 \x01(\aR\rredirectRoute\x12%\n" +
+	"\x0eanonymous_read\x18\x12 \x01(\bR\ranonymousRead\x12&\n" +
+	"\x0fworks_on_stable\x18\x13 \x01(\bR\rworksOnStable\x12*\n" +
+	"\x11worked_for_client\x18\x14 \x01(\bR\x0fworkedForClient*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -9480,7 +9807,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fVERDICT_PASS\x10\x01\x12\x12\n" +
 	"\x0eVERDICT_BREACH\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_MISSING\x10\x032\xe1\f\n" +
+	"\x0fVERDICT_MISSING\x10\x03*\xb9\x01\n" +
+	"\fRedirectKind\x12\x1d\n" +
+	"\x19REDIRECT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19REDIRECT_KIND_WITHIN_SITE\x10\x01\x12\x1c\n" +
+	"\x18REDIRECT_KIND_ENTRY_PAGE\x10\x02\x12\x1c\n" +
+	"\x18REDIRECT_KIND_OTHER_SITE\x10\x03\x12\x17\n" +
+	"\x13REDIRECT_KIND_LOCAL\x10\x04\x12\x16\n" +
+	"\x12REDIRECT_KIND_LOOP\x10\x052\xe1\f\n" +
 	"\fControlPlane\x12F\n" +
 	"\x10RegisterEndpoint\x12\x1a.dona.v1.EndpointHeartbeat\x1a\x14.dona.v1.RegisterAck(\x01\x12E\n" +
 	"\vWatchConfig\x12\x1b.dona.v1.WatchConfigRequest\x1a\x17.dona.v1.ConfigSnapshot0\x01\x126\n" +
@@ -9522,276 +9856,281 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
 	(Verdict)(0),                         // 2: dona.v1.Verdict
-	(ConfigSnapshot_Form)(0),             // 3: dona.v1.ConfigSnapshot.Form
-	(ConfigSnapshot_Section)(0),          // 4: dona.v1.ConfigSnapshot.Section
-	(LastResortEndpoint_Cause)(0),        // 5: dona.v1.LastResortEndpoint.Cause
-	(Condition_Operator)(0),              // 6: dona.v1.Condition.Operator
-	(TargetingRule_Operator)(0),          // 7: dona.v1.TargetingRule.Operator
-	(AuditEvent_Decision)(0),             // 8: dona.v1.AuditEvent.Decision
-	(AnalysisQuery_When)(0),              // 9: dona.v1.AnalysisQuery.When
-	(ControlRolloutRequest_Action)(0),    // 10: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_State)(0),             // 11: dona.v1.RolloutStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 12: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 13: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 14: dona.v1.EndpointHealth.State
-	(*Empty)(nil),                        // 15: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 16: dona.v1.EndpointHeartbeat
-	(*GetDrainStatusRequest)(nil),        // 17: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 18: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 19: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 20: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 21: dona.v1.ConfigSnapshot
-	(*LastResort)(nil),                   // 22: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 23: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 24: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 25: dona.v1.VariantWeight
-	(*Route)(nil),                        // 26: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 27: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 28: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 29: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 30: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 31: dona.v1.FlagValue
-	(*Condition)(nil),                    // 32: dona.v1.Condition
-	(*Bucketing)(nil),                    // 33: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 34: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 35: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 36: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 37: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 38: dona.v1.StatsBatch
-	(*RehearsalSettings)(nil),            // 39: dona.v1.RehearsalSettings
-	(*RehearsalReport)(nil),              // 40: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 41: dona.v1.Page
-	(*RouteOpinions)(nil),                // 42: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 43: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 44: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 45: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 46: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 47: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 48: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 49: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 50: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 51: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 52: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 53: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 54: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 55: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 56: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 57: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 58: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 59: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 60: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 61: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 62: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 63: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 64: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 65: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 66: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 67: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 68: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 69: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 70: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 71: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 72: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 73: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 74: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 75: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 76: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 77: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 78: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 79: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 80: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 81: dona.v1.IngressRules
-	(*SharedService)(nil),                // 82: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 83: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 84: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 85: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 86: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 87: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 88: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 89: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 90: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 91: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 92: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 93: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 94: dona.v1.Comparison
-	(*ComparedTraffic)(nil),              // 95: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 96: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 97: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 98: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 99: dona.v1.CallSample
-	nil,                                  // 100: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 101: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 102: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 103: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 104: dona.v1.Release.ConfigEntry
-	nil,                                  // 105: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 106: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 107: google.protobuf.Struct
+	(RedirectKind)(0),                    // 3: dona.v1.RedirectKind
+	(ConfigSnapshot_Form)(0),             // 4: dona.v1.ConfigSnapshot.Form
+	(ConfigSnapshot_Section)(0),          // 5: dona.v1.ConfigSnapshot.Section
+	(LastResortEndpoint_Cause)(0),        // 6: dona.v1.LastResortEndpoint.Cause
+	(Condition_Operator)(0),              // 7: dona.v1.Condition.Operator
+	(TargetingRule_Operator)(0),          // 8: dona.v1.TargetingRule.Operator
+	(AuditEvent_Decision)(0),             // 9: dona.v1.AuditEvent.Decision
+	(AnalysisQuery_When)(0),              // 10: dona.v1.AnalysisQuery.When
+	(ControlRolloutRequest_Action)(0),    // 11: dona.v1.ControlRolloutRequest.Action
+	(RolloutStatus_State)(0),             // 12: dona.v1.RolloutStatus.State
+	(StartDeploymentRequest_Strategy)(0), // 13: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 14: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 15: dona.v1.EndpointHealth.State
+	(*Empty)(nil),                        // 16: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 17: dona.v1.EndpointHeartbeat
+	(*GetDrainStatusRequest)(nil),        // 18: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 19: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 20: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 21: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 22: dona.v1.ConfigSnapshot
+	(*LastResort)(nil),                   // 23: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 24: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 25: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 26: dona.v1.VariantWeight
+	(*Route)(nil),                        // 27: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 28: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 29: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 30: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 31: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 32: dona.v1.FlagValue
+	(*Condition)(nil),                    // 33: dona.v1.Condition
+	(*Bucketing)(nil),                    // 34: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 35: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 36: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 37: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 38: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 39: dona.v1.StatsBatch
+	(*RehearsalSettings)(nil),            // 40: dona.v1.RehearsalSettings
+	(*RehearsalReport)(nil),              // 41: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 42: dona.v1.Page
+	(*RouteOpinions)(nil),                // 43: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 44: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 45: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 46: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 47: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 48: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 49: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 50: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 51: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 52: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 53: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 54: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 55: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 56: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 57: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 58: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 59: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 60: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 61: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 62: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 63: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 64: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 65: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 66: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 67: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 68: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 69: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 70: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 71: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 72: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 73: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 74: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 75: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 76: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 77: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 78: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 79: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 80: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 81: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 82: dona.v1.IngressRules
+	(*SharedService)(nil),                // 83: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 84: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 85: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 86: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 87: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 88: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 89: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 90: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 91: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 92: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 93: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 94: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 95: dona.v1.Comparison
+	(*FailedRoute)(nil),                  // 96: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 97: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 98: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 99: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 100: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 101: dona.v1.CallSample
+	nil,                                  // 102: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 103: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 104: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 105: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 106: dona.v1.Release.ConfigEntry
+	nil,                                  // 107: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 108: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 109: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	100, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	24,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	25,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	30,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	29,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	106, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	3,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	4,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	22,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	39,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	23,  // 10: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	25,  // 11: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	24,  // 12: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	5,   // 13: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	26,  // 14: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	28,  // 15: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	35,  // 16: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	102, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	25,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	26,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	31,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	30,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	108, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	4,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	5,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	23,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	40,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	24,  // 10: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	26,  // 11: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	25,  // 12: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	6,   // 13: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	27,  // 14: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	29,  // 15: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	36,  // 16: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 17: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	31,  // 18: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	32,  // 19: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	6,   // 20: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	33,  // 21: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	7,   // 22: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	32,  // 23: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	34,  // 24: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	33,  // 25: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	30,  // 26: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	37,  // 27: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	47,  // 28: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	48,  // 29: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	49,  // 30: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	50,  // 31: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	47,  // 32: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	46,  // 33: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	45,  // 34: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	43,  // 35: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	40,  // 36: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	41,  // 37: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	42,  // 38: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	44,  // 39: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	99,  // 40: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	32,  // 18: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	33,  // 19: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	7,   // 20: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	34,  // 21: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	8,   // 22: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	33,  // 23: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	35,  // 24: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	34,  // 25: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	31,  // 26: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	38,  // 27: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	48,  // 28: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	49,  // 29: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	50,  // 30: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	51,  // 31: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	48,  // 32: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	47,  // 33: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	46,  // 34: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	44,  // 35: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	41,  // 36: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	42,  // 37: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	43,  // 38: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	45,  // 39: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	101, // 40: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 41: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	8,   // 42: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	54,  // 43: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	53,  // 44: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	26,  // 45: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	107, // 46: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	9,   // 47: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	10,  // 48: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	11,  // 49: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	57,  // 50: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	53,  // 51: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	9,   // 42: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	55,  // 43: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	54,  // 44: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	27,  // 45: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	109, // 46: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	10,  // 47: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	11,  // 48: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	12,  // 49: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	58,  // 50: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	54,  // 51: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
 	2,   // 52: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	101, // 53: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	102, // 54: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	103, // 55: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	104, // 56: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	12,  // 57: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	52,  // 58: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	12,  // 59: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	13,  // 60: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	29,  // 61: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	107, // 62: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	107, // 63: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	21,  // 64: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	56,  // 65: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	58,  // 66: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	64,  // 67: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	78,  // 68: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	79,  // 69: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	82,  // 70: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	77,  // 71: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	76,  // 72: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	74,  // 73: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	105, // 74: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	24,  // 75: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	70,  // 76: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	71,  // 77: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	72,  // 78: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	73,  // 79: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	75,  // 80: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	14,  // 81: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	29,  // 82: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	107, // 83: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	107, // 84: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	103, // 53: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	104, // 54: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	105, // 55: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	106, // 56: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	13,  // 57: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	53,  // 58: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	13,  // 59: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	14,  // 60: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	30,  // 61: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	109, // 62: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	109, // 63: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	22,  // 64: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	57,  // 65: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	59,  // 66: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	65,  // 67: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	79,  // 68: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	80,  // 69: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	83,  // 70: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	78,  // 71: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	77,  // 72: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	75,  // 73: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	107, // 74: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	25,  // 75: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	71,  // 76: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	72,  // 77: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	73,  // 78: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	74,  // 79: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	76,  // 80: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	15,  // 81: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	30,  // 82: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	109, // 83: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	109, // 84: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
 	1,   // 85: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	50,  // 86: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	79,  // 87: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	60,  // 88: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	62,  // 89: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	95,  // 90: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	95,  // 91: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	95,  // 92: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	95,  // 93: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	95,  // 94: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	95,  // 95: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	95,  // 96: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	42,  // 97: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	97,  // 98: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	97,  // 99: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	96,  // 100: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	97,  // 101: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	97,  // 102: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	98,  // 103: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	16,  // 104: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	20,  // 105: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	38,  // 106: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	80,  // 107: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	17,  // 108: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	36,  // 109: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	52,  // 110: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	55,  // 111: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	27,  // 112: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	59,  // 113: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	61,  // 114: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	63,  // 115: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	65,  // 116: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	66,  // 117: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	67,  // 118: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	68,  // 119: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	68,  // 120: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	90,  // 121: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	83,  // 122: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	85,  // 123: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	87,  // 124: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	88,  // 125: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	89,  // 126: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	92,  // 127: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	19,  // 128: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	21,  // 129: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	51,  // 130: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	81,  // 131: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	18,  // 132: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	15,  // 133: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	15,  // 134: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	56,  // 135: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	15,  // 136: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	60,  // 137: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	62,  // 138: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	64,  // 139: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	15,  // 140: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	15,  // 141: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	15,  // 142: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	69,  // 143: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	69,  // 144: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	91,  // 145: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	84,  // 146: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	86,  // 147: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	15,  // 148: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	15,  // 149: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	15,  // 150: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	93,  // 151: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	128, // [128:152] is the sub-list for method output_type
-	104, // [104:128] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	51,  // 86: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	80,  // 87: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	61,  // 88: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	63,  // 89: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	97,  // 90: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	97,  // 91: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	97,  // 92: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	97,  // 93: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	97,  // 94: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	97,  // 95: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	97,  // 96: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	43,  // 97: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	96,  // 98: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	3,   // 99: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	99,  // 100: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	99,  // 101: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	98,  // 102: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	99,  // 103: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	99,  // 104: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	100, // 105: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	3,   // 106: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	17,  // 107: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	21,  // 108: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	39,  // 109: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	81,  // 110: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	18,  // 111: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	37,  // 112: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	53,  // 113: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	56,  // 114: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	28,  // 115: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	60,  // 116: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	62,  // 117: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	64,  // 118: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	66,  // 119: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	67,  // 120: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	68,  // 121: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	69,  // 122: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	69,  // 123: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	91,  // 124: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	84,  // 125: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	86,  // 126: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	88,  // 127: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	89,  // 128: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	90,  // 129: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	93,  // 130: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	20,  // 131: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	22,  // 132: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	52,  // 133: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	82,  // 134: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	19,  // 135: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	16,  // 136: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	16,  // 137: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	57,  // 138: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	16,  // 139: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	61,  // 140: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	63,  // 141: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	65,  // 142: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	16,  // 143: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	16,  // 144: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	16,  // 145: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	70,  // 146: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	70,  // 147: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	92,  // 148: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	85,  // 149: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	87,  // 150: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	16,  // 151: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	16,  // 152: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	16,  // 153: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	94,  // 154: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	131, // [131:155] is the sub-list for method output_type
+	107, // [107:131] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -9814,8 +10153,8 @@ func file_dona_v1_control_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      15,
-			NumMessages:   91,
+			NumEnums:      16,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

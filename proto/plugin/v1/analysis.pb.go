@@ -234,8 +234,11 @@ type Rehearsal struct {
 	Exclude       []string   `protobuf:"bytes,2,rep,name=exclude,proto3" json:"exclude,omitempty"`                                   // path prefixes that must not be requested
 	Accepted      []string   `protobuf:"bytes,3,rep,name=accepted,proto3" json:"accepted,omitempty"`                                 // differences that must not cause a breach, as SYMPTOM or SYMPTOM:ROUTE
 	WarmupSeconds uint32     `protobuf:"varint,4,opt,name=warmup_seconds,json=warmupSeconds,proto3" json:"warmup_seconds,omitempty"` // the rollout's setting
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Every HTTP status that the rollout's settings of these names match.
+	SuccessStatuses []uint32 `protobuf:"varint,5,rep,packed,name=success_statuses,json=successStatuses,proto3" json:"success_statuses,omitempty"`
+	FailureStatuses []uint32 `protobuf:"varint,6,rep,packed,name=failure_statuses,json=failureStatuses,proto3" json:"failure_statuses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Rehearsal) Reset() {
@@ -294,6 +297,20 @@ func (x *Rehearsal) GetWarmupSeconds() uint32 {
 		return x.WarmupSeconds
 	}
 	return 0
+}
+
+func (x *Rehearsal) GetSuccessStatuses() []uint32 {
+	if x != nil {
+		return x.SuccessStatuses
+	}
+	return nil
+}
+
+func (x *Rehearsal) GetFailureStatuses() []uint32 {
+	if x != nil {
+		return x.FailureStatuses
+	}
+	return nil
 }
 
 // The calls to one variant that clients reported to the hosts.
@@ -746,12 +763,14 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"comparison\x12=\n" +
 	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
-	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\"\x8d\x01\n" +
+	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\"\xe3\x01\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
 	"\baccepted\x18\x03 \x03(\tR\baccepted\x12%\n" +
-	"\x0ewarmup_seconds\x18\x04 \x01(\rR\rwarmupSeconds\"o\n" +
+	"\x0ewarmup_seconds\x18\x04 \x01(\rR\rwarmupSeconds\x12)\n" +
+	"\x10success_statuses\x18\x05 \x03(\rR\x0fsuccessStatuses\x12)\n" +
+	"\x10failure_statuses\x18\x06 \x03(\rR\x0ffailureStatuses\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +

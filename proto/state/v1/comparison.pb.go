@@ -40,6 +40,10 @@ type ComparisonState struct {
 	Assignments       []*VisitorAssignment   `protobuf:"bytes,13,rep,name=assignments,proto3" json:"assignments,omitempty"` // of the first visitors that brought a unit
 	SecondOpinions    []*v1.RouteOpinions    `protobuf:"bytes,14,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
 	ServedRoutes      []uint32               `protobuf:"fixed32,15,rep,packed,name=served_routes,json=servedRoutes,proto3" json:"served_routes,omitempty"` // hashes of the routes whose second opinions include a normal response
+	Ledger            *RouteLedger           `protobuf:"bytes,16,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	Redirects         []*RouteRedirect       `protobuf:"bytes,17,rep,name=redirects,proto3" json:"redirects,omitempty"`                                       // least recently used first
+	Addresses         []*AddressRecord       `protobuf:"bytes,18,rep,name=addresses,proto3" json:"addresses,omitempty"`                                       // of the latest clients that were blocked
+	ServedClients     []uint32               `protobuf:"fixed32,19,rep,packed,name=served_clients,json=servedClients,proto3" json:"served_clients,omitempty"` // the first clients that got a normal response
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -179,6 +183,334 @@ func (x *ComparisonState) GetServedRoutes() []uint32 {
 	return nil
 }
 
+func (x *ComparisonState) GetLedger() *RouteLedger {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetRedirects() []*RouteRedirect {
+	if x != nil {
+		return x.Redirects
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetAddresses() []*AddressRecord {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetServedClients() []uint32 {
+	if x != nil {
+		return x.ServedClients
+	}
+	return nil
+}
+
+// RouteLedger records which routes and pages have worked on each variant.
+type RouteLedger struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Pages               []byte                 `protobuf:"bytes,1,opt,name=pages,proto3" json:"pages,omitempty"` // tables; see internal/comparison
+	ClientPages         []byte                 `protobuf:"bytes,2,opt,name=client_pages,json=clientPages,proto3" json:"client_pages,omitempty"`
+	Suspects            []*SuspectRoute        `protobuf:"bytes,3,rep,name=suspects,proto3" json:"suspects,omitempty"`
+	StableFailureStreak uint32                 `protobuf:"varint,4,opt,name=stable_failure_streak,json=stableFailureStreak,proto3" json:"stable_failure_streak,omitempty"` // of the whole service
+	StableFailedUnixMs  int64                  `protobuf:"varint,5,opt,name=stable_failed_unix_ms,json=stableFailedUnixMs,proto3" json:"stable_failed_unix_ms,omitempty"`
+	Requests            uint64                 `protobuf:"varint,6,opt,name=requests,proto3" json:"requests,omitempty"` // the service's count at the last update; it differs after an older host has counted calls
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *RouteLedger) Reset() {
+	*x = RouteLedger{}
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteLedger) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteLedger) ProtoMessage() {}
+
+func (x *RouteLedger) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteLedger.ProtoReflect.Descriptor instead.
+func (*RouteLedger) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RouteLedger) GetPages() []byte {
+	if x != nil {
+		return x.Pages
+	}
+	return nil
+}
+
+func (x *RouteLedger) GetClientPages() []byte {
+	if x != nil {
+		return x.ClientPages
+	}
+	return nil
+}
+
+func (x *RouteLedger) GetSuspects() []*SuspectRoute {
+	if x != nil {
+		return x.Suspects
+	}
+	return nil
+}
+
+func (x *RouteLedger) GetStableFailureStreak() uint32 {
+	if x != nil {
+		return x.StableFailureStreak
+	}
+	return 0
+}
+
+func (x *RouteLedger) GetStableFailedUnixMs() int64 {
+	if x != nil {
+		return x.StableFailedUnixMs
+	}
+	return 0
+}
+
+func (x *RouteLedger) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+// SuspectRoute has the canary's responses with one symptom, on a page that it has never served.
+type SuspectRoute struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Route         uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"` // a hash
+	Query         uint32                 `protobuf:"fixed32,2,opt,name=query,proto3" json:"query,omitempty"`
+	Method        string                 `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
+	Counts        *v1.FailedRoute        `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
+	Clients       []*SuspectRoute_Client `protobuf:"bytes,5,rep,name=clients,proto3" json:"clients,omitempty"`
+	StableServed  bool                   `protobuf:"varint,6,opt,name=stable_served,json=stableServed,proto3" json:"stable_served,omitempty"` // since the first failure
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuspectRoute) Reset() {
+	*x = SuspectRoute{}
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuspectRoute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuspectRoute) ProtoMessage() {}
+
+func (x *SuspectRoute) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuspectRoute.ProtoReflect.Descriptor instead.
+func (*SuspectRoute) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SuspectRoute) GetRoute() uint32 {
+	if x != nil {
+		return x.Route
+	}
+	return 0
+}
+
+func (x *SuspectRoute) GetQuery() uint32 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
+}
+
+func (x *SuspectRoute) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *SuspectRoute) GetCounts() *v1.FailedRoute {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *SuspectRoute) GetClients() []*SuspectRoute_Client {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+func (x *SuspectRoute) GetStableServed() bool {
+	if x != nil {
+		return x.StableServed
+	}
+	return false
+}
+
+// RouteRedirect is a redirect within the site, on either variant.
+type RouteRedirect struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint32                 `protobuf:"fixed32,1,opt,name=from,proto3" json:"from,omitempty"` // hashes of routes
+	To            uint32                 `protobuf:"fixed32,2,opt,name=to,proto3" json:"to,omitempty"`
+	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteRedirect) Reset() {
+	*x = RouteRedirect{}
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteRedirect) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteRedirect) ProtoMessage() {}
+
+func (x *RouteRedirect) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteRedirect.ProtoReflect.Descriptor instead.
+func (*RouteRedirect) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RouteRedirect) GetFrom() uint32 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *RouteRedirect) GetTo() uint32 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *RouteRedirect) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// AddressRecord counts the responses with status 403 or 429 to a client address.
+type AddressRecord struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Source          uint32                 `protobuf:"fixed32,1,opt,name=source,proto3" json:"source,omitempty"`
+	BlockedOnCanary uint32                 `protobuf:"varint,2,opt,name=blocked_on_canary,json=blockedOnCanary,proto3" json:"blocked_on_canary,omitempty"`
+	BlockedOnStable bool                   `protobuf:"varint,3,opt,name=blocked_on_stable,json=blockedOnStable,proto3" json:"blocked_on_stable,omitempty"`
+	Excluded        bool                   `protobuf:"varint,4,opt,name=excluded,proto3" json:"excluded,omitempty"` // from the comparison
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *AddressRecord) Reset() {
+	*x = AddressRecord{}
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddressRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddressRecord) ProtoMessage() {}
+
+func (x *AddressRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddressRecord.ProtoReflect.Descriptor instead.
+func (*AddressRecord) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AddressRecord) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *AddressRecord) GetBlockedOnCanary() uint32 {
+	if x != nil {
+		return x.BlockedOnCanary
+	}
+	return 0
+}
+
+func (x *AddressRecord) GetBlockedOnStable() bool {
+	if x != nil {
+		return x.BlockedOnStable
+	}
+	return false
+}
+
+func (x *AddressRecord) GetExcluded() bool {
+	if x != nil {
+		return x.Excluded
+	}
+	return false
+}
+
 // svc/<service>/pages: the pages that proxies have reported for rehearsals.
 type RememberedPages struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -190,7 +522,7 @@ type RememberedPages struct {
 
 func (x *RememberedPages) Reset() {
 	*x = RememberedPages{}
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -202,7 +534,7 @@ func (x *RememberedPages) String() string {
 func (*RememberedPages) ProtoMessage() {}
 
 func (x *RememberedPages) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -215,7 +547,7 @@ func (x *RememberedPages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedPages.ProtoReflect.Descriptor instead.
 func (*RememberedPages) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RememberedPages) GetPages() []*RememberedPage {
@@ -242,7 +574,7 @@ type RememberedPage struct {
 
 func (x *RememberedPage) Reset() {
 	*x = RememberedPage{}
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	mi := &file_state_v1_comparison_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -254,7 +586,7 @@ func (x *RememberedPage) String() string {
 func (*RememberedPage) ProtoMessage() {}
 
 func (x *RememberedPage) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
+	mi := &file_state_v1_comparison_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -267,7 +599,7 @@ func (x *RememberedPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedPage.ProtoReflect.Descriptor instead.
 func (*RememberedPage) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RememberedPage) GetPage() *v1.Page {
@@ -298,7 +630,7 @@ type VisitorAssignment struct {
 
 func (x *VisitorAssignment) Reset() {
 	*x = VisitorAssignment{}
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -310,7 +642,7 @@ func (x *VisitorAssignment) String() string {
 func (*VisitorAssignment) ProtoMessage() {}
 
 func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -323,7 +655,7 @@ func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitorAssignment.ProtoReflect.Descriptor instead.
 func (*VisitorAssignment) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VisitorAssignment) GetVisitor() uint32 {
@@ -380,7 +712,7 @@ type TrafficState struct {
 
 func (x *TrafficState) Reset() {
 	*x = TrafficState{}
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +724,7 @@ func (x *TrafficState) String() string {
 func (*TrafficState) ProtoMessage() {}
 
 func (x *TrafficState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +737,7 @@ func (x *TrafficState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficState.ProtoReflect.Descriptor instead.
 func (*TrafficState) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TrafficState) GetCounts() *v1.ComparedTraffic {
@@ -495,7 +827,7 @@ type AcceptedDifferences struct {
 
 func (x *AcceptedDifferences) Reset() {
 	*x = AcceptedDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[5]
+	mi := &file_state_v1_comparison_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +839,7 @@ func (x *AcceptedDifferences) String() string {
 func (*AcceptedDifferences) ProtoMessage() {}
 
 func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[5]
+	mi := &file_state_v1_comparison_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +852,7 @@ func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedDifferences.ProtoReflect.Descriptor instead.
 func (*AcceptedDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AcceptedDifferences) GetVariants() []*VariantDifferences {
@@ -540,7 +872,7 @@ type VariantDifferences struct {
 
 func (x *VariantDifferences) Reset() {
 	*x = VariantDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[6]
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -552,7 +884,7 @@ func (x *VariantDifferences) String() string {
 func (*VariantDifferences) ProtoMessage() {}
 
 func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[6]
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -565,7 +897,7 @@ func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantDifferences.ProtoReflect.Descriptor instead.
 func (*VariantDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VariantDifferences) GetVariant() string {
@@ -597,7 +929,7 @@ type CohortDraw struct {
 
 func (x *CohortDraw) Reset() {
 	*x = CohortDraw{}
-	mi := &file_state_v1_comparison_proto_msgTypes[7]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +941,7 @@ func (x *CohortDraw) String() string {
 func (*CohortDraw) ProtoMessage() {}
 
 func (x *CohortDraw) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[7]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +954,7 @@ func (x *CohortDraw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CohortDraw.ProtoReflect.Descriptor instead.
 func (*CohortDraw) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CohortDraw) GetNumber() uint32 {
@@ -660,11 +992,71 @@ func (x *CohortDraw) GetCompared() uint64 {
 	return 0
 }
 
+type SuspectRoute_Client struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          uint32                 `protobuf:"fixed32,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	Failures      uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"` // that are not shared
+	Regressions   uint32                 `protobuf:"varint,3,opt,name=regressions,proto3" json:"regressions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuspectRoute_Client) Reset() {
+	*x = SuspectRoute_Client{}
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuspectRoute_Client) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuspectRoute_Client) ProtoMessage() {}
+
+func (x *SuspectRoute_Client) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuspectRoute_Client.ProtoReflect.Descriptor instead.
+func (*SuspectRoute_Client) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *SuspectRoute_Client) GetHash() uint32 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+func (x *SuspectRoute_Client) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *SuspectRoute_Client) GetRegressions() uint32 {
+	if x != nil {
+		return x.Regressions
+	}
+	return 0
+}
+
 var File_state_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xf0\x05\n" +
+	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xb4\a\n" +
 	"\x0fComparisonState\x12(\n" +
 	"\x03all\x18\x01 \x01(\v2\x16.state.v1.TrafficStateR\x03all\x12.\n" +
 	"\x06routes\x18\x02 \x03(\v2\x16.state.v1.TrafficStateR\x06routes\x12.\n" +
@@ -681,7 +1073,38 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\fafter_canary\x18\f \x01(\v2\x16.state.v1.TrafficStateR\vafterCanary\x12=\n" +
 	"\vassignments\x18\r \x03(\v2\x1b.state.v1.VisitorAssignmentR\vassignments\x12?\n" +
 	"\x0fsecond_opinions\x18\x0e \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\x12#\n" +
-	"\rserved_routes\x18\x0f \x03(\aR\fservedRoutes\"\\\n" +
+	"\rserved_routes\x18\x0f \x03(\aR\fservedRoutes\x12-\n" +
+	"\x06ledger\x18\x10 \x01(\v2\x15.state.v1.RouteLedgerR\x06ledger\x125\n" +
+	"\tredirects\x18\x11 \x03(\v2\x17.state.v1.RouteRedirectR\tredirects\x125\n" +
+	"\taddresses\x18\x12 \x03(\v2\x17.state.v1.AddressRecordR\taddresses\x12%\n" +
+	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClients\"\xfd\x01\n" +
+	"\vRouteLedger\x12\x14\n" +
+	"\x05pages\x18\x01 \x01(\fR\x05pages\x12!\n" +
+	"\fclient_pages\x18\x02 \x01(\fR\vclientPages\x122\n" +
+	"\bsuspects\x18\x03 \x03(\v2\x16.state.v1.SuspectRouteR\bsuspects\x122\n" +
+	"\x15stable_failure_streak\x18\x04 \x01(\rR\x13stableFailureStreak\x121\n" +
+	"\x15stable_failed_unix_ms\x18\x05 \x01(\x03R\x12stableFailedUnixMs\x12\x1a\n" +
+	"\brequests\x18\x06 \x01(\x04R\brequests\"\xba\x02\n" +
+	"\fSuspectRoute\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
+	"\x05query\x18\x02 \x01(\aR\x05query\x12\x16\n" +
+	"\x06method\x18\x03 \x01(\tR\x06method\x12,\n" +
+	"\x06counts\x18\x04 \x01(\v2\x14.dona.v1.FailedRouteR\x06counts\x127\n" +
+	"\aclients\x18\x05 \x03(\v2\x1d.state.v1.SuspectRoute.ClientR\aclients\x12#\n" +
+	"\rstable_served\x18\x06 \x01(\bR\fstableServed\x1aZ\n" +
+	"\x06Client\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\aR\x04hash\x12\x1a\n" +
+	"\bfailures\x18\x02 \x01(\rR\bfailures\x12 \n" +
+	"\vregressions\x18\x03 \x01(\rR\vregressions\"I\n" +
+	"\rRouteRedirect\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\aR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\aR\x02to\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\"\x9b\x01\n" +
+	"\rAddressRecord\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\aR\x06source\x12*\n" +
+	"\x11blocked_on_canary\x18\x02 \x01(\rR\x0fblockedOnCanary\x12*\n" +
+	"\x11blocked_on_stable\x18\x03 \x01(\bR\x0fblockedOnStable\x12\x1a\n" +
+	"\bexcluded\x18\x04 \x01(\bR\bexcluded\"\\\n" +
 	"\x0fRememberedPages\x12.\n" +
 	"\x05pages\x18\x01 \x03(\v2\x18.state.v1.RememberedPageR\x05pages\x12\x19\n" +
 	"\bsite_url\x18\x02 \x01(\tR\asiteUrl\"X\n" +
@@ -737,41 +1160,53 @@ func file_state_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_state_v1_comparison_proto_rawDescData
 }
 
-var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_state_v1_comparison_proto_goTypes = []any{
 	(*ComparisonState)(nil),     // 0: state.v1.ComparisonState
-	(*RememberedPages)(nil),     // 1: state.v1.RememberedPages
-	(*RememberedPage)(nil),      // 2: state.v1.RememberedPage
-	(*VisitorAssignment)(nil),   // 3: state.v1.VisitorAssignment
-	(*TrafficState)(nil),        // 4: state.v1.TrafficState
-	(*AcceptedDifferences)(nil), // 5: state.v1.AcceptedDifferences
-	(*VariantDifferences)(nil),  // 6: state.v1.VariantDifferences
-	(*CohortDraw)(nil),          // 7: state.v1.CohortDraw
-	(*v1.Comparison)(nil),       // 8: dona.v1.Comparison
-	(*v1.RouteOpinions)(nil),    // 9: dona.v1.RouteOpinions
-	(*v1.Page)(nil),             // 10: dona.v1.Page
-	(*v1.ComparedTraffic)(nil),  // 11: dona.v1.ComparedTraffic
+	(*RouteLedger)(nil),         // 1: state.v1.RouteLedger
+	(*SuspectRoute)(nil),        // 2: state.v1.SuspectRoute
+	(*RouteRedirect)(nil),       // 3: state.v1.RouteRedirect
+	(*AddressRecord)(nil),       // 4: state.v1.AddressRecord
+	(*RememberedPages)(nil),     // 5: state.v1.RememberedPages
+	(*RememberedPage)(nil),      // 6: state.v1.RememberedPage
+	(*VisitorAssignment)(nil),   // 7: state.v1.VisitorAssignment
+	(*TrafficState)(nil),        // 8: state.v1.TrafficState
+	(*AcceptedDifferences)(nil), // 9: state.v1.AcceptedDifferences
+	(*VariantDifferences)(nil),  // 10: state.v1.VariantDifferences
+	(*CohortDraw)(nil),          // 11: state.v1.CohortDraw
+	(*SuspectRoute_Client)(nil), // 12: state.v1.SuspectRoute.Client
+	(*v1.Comparison)(nil),       // 13: dona.v1.Comparison
+	(*v1.RouteOpinions)(nil),    // 14: dona.v1.RouteOpinions
+	(*v1.FailedRoute)(nil),      // 15: dona.v1.FailedRoute
+	(*v1.Page)(nil),             // 16: dona.v1.Page
+	(*v1.ComparedTraffic)(nil),  // 17: dona.v1.ComparedTraffic
 }
 var file_state_v1_comparison_proto_depIdxs = []int32{
-	4,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
-	4,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
-	4,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
-	4,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
-	8,  // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
-	4,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
-	4,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
-	4,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
-	3,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
-	9,  // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
-	2,  // 10: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
-	10, // 11: state.v1.RememberedPage.page:type_name -> dona.v1.Page
-	11, // 12: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	6,  // 13: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	8,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
+	8,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
+	8,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
+	8,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
+	13, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
+	8,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
+	8,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
+	8,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
+	7,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
+	14, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
+	1,  // 10: state.v1.ComparisonState.ledger:type_name -> state.v1.RouteLedger
+	3,  // 11: state.v1.ComparisonState.redirects:type_name -> state.v1.RouteRedirect
+	4,  // 12: state.v1.ComparisonState.addresses:type_name -> state.v1.AddressRecord
+	2,  // 13: state.v1.RouteLedger.suspects:type_name -> state.v1.SuspectRoute
+	15, // 14: state.v1.SuspectRoute.counts:type_name -> dona.v1.FailedRoute
+	12, // 15: state.v1.SuspectRoute.clients:type_name -> state.v1.SuspectRoute.Client
+	6,  // 16: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
+	16, // 17: state.v1.RememberedPage.page:type_name -> dona.v1.Page
+	17, // 18: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	10, // 19: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
@@ -785,7 +1220,7 @@ func file_state_v1_comparison_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_comparison_proto_rawDesc), len(file_state_v1_comparison_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -116,7 +117,7 @@ func opinionsTable(c *donav1.Comparison, quote func(string) string) *table {
 // lostSessions reports whether any of the visitors was rejected or redirected.
 func lostSessions(c *donav1.Cohort) bool {
 	return slices.ContainsFunc(c.GetSymptoms(), func(s *donav1.SymptomCount) bool {
-		return s.GetSymptom() == comparison.Denied.String() || s.GetSymptom() == comparison.Redirect.String()
+		return s.GetSymptom() == classify.Denied.String() || s.GetSymptom() == classify.Redirect.String()
 	})
 }
 

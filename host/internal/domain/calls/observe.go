@@ -8,7 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -86,7 +86,7 @@ func (b *Batch) observe(w *statev1.Window, calls []*donav1.CallOutcome) {
 				LatencyMs: uint32(min(call.GetLatencyUs()/1000, math.MaxUint32)), Compared: sample.GetBasisPoints() > 0 && !sample.GetTrial(),
 			}
 			sampled = append(sampled, o)
-			if o.Symptom == verdict.StoredSymptom(comparison.None) && !sample.GetForeignAsset() {
+			if o.Symptom == verdict.StoredSymptom(classify.None) && !sample.GetForeignAsset() {
 				noteWorking(w, o.Route)
 			}
 		}

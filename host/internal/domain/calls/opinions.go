@@ -6,8 +6,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/routename"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -32,8 +32,8 @@ func AddOpinions(tx store.Tx, report *donav1.RehearsalReport, wall time.Time) er
 	statuses := StatusesOf(r.Spec)
 	for _, o := range report.Opinions {
 		// A proxy may not know of an accepted difference yet, and does not know the explicit limits.
-		symptom := comparison.PairSymptom(o.GetCode())
-		allowed := symptom == comparison.None || comparison.Covers(recorder.Accepted, symptom.String()+":"+o.GetRoute())
+		symptom := classify.Code(o.GetCode())
+		allowed := symptom == classify.None || classify.Covers(recorder.Accepted, symptom.String()+":"+o.GetRoute())
 		switch {
 		case !validOpinions(o):
 		case allowed, listsStatus(statuses.Success, &donav1.CallOutcome{Code: o.Code}):
@@ -59,7 +59,7 @@ func warmsUp(r *statev1.Rollout, counts *statev1.StepCounts, wall time.Time) boo
 }
 
 func validOpinions(o *donav1.RouteOpinions) bool {
-	validText := limits.Text(o.GetRoute(), routename.MaxLen) == nil && limits.Text(o.GetCode(), limits.CodeLen) == nil
+	validText := limits.Text(o.GetRoute(), classify.MaxRouteLen) == nil && limits.Text(o.GetCode(), limits.CodeLen) == nil
 	largest := max(o.GetNormal(), o.GetDiffered(), o.GetAgreed(), o.GetStableFailed())
 	return validText && o.GetRoute() != "" && largest <= limits.CountPerItem
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -25,11 +25,11 @@ func StatusesOf(spec *donav1.StartRolloutRequest) Statuses {
 }
 
 // symptom classifies a call. A success status is a normal response.
-func (s Statuses) symptom(call *donav1.CallOutcome) comparison.Symptom {
+func (s Statuses) symptom(call *donav1.CallOutcome) classify.Symptom {
 	if listsStatus(s.Success, call) {
-		return comparison.None
+		return classify.None
 	}
-	return comparison.SymptomOf(call, !s.succeeded(call))
+	return classify.Call(call, !s.succeeded(call))
 }
 
 func (s Statuses) succeeded(call *donav1.CallOutcome) bool {

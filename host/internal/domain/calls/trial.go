@@ -6,7 +6,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -49,11 +49,11 @@ func (b *Batch) addToTrial(tx store.Tx, r *statev1.Rollout) error {
 			continue
 		}
 		side.Total++
-		if symptom == comparison.None || comparison.Covers(accepted, symptom.String()+":"+call.Sample.Route) {
+		if symptom == classify.None || classify.Covers(accepted, symptom.String()+":"+call.Sample.Route) {
 			continue
 		}
 		side.Unusual++
-		if symptom == comparison.Failure {
+		if symptom == classify.Failure {
 			side.Failed++
 		}
 	}

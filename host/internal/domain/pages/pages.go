@@ -13,7 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -97,7 +97,7 @@ func rank(all []*statev1.RememberedPage, now time.Time) []*statev1.RememberedPag
 		if err != nil {
 			continue
 		}
-		route := routename.Of("GET", u.Path)
+		route := classify.Route("GET", u.Path)
 		if tier := seen[route]; tier < maxOfRoute {
 			tiers[tier] = append(tiers[tier], p)
 		}

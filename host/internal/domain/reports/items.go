@@ -9,8 +9,8 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/routename"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
@@ -176,7 +176,7 @@ func validCall(c *donav1.CallOutcome) bool {
 	return c != nil && (c.EndpointId == "" || limits.ID(c.EndpointId) == nil) &&
 		(c.CallerService == "" || limits.Service(c.CallerService) == nil) &&
 		limits.Text(c.Code, limits.CodeLen) == nil && limits.Text(c.Route, maxRouteLen) == nil &&
-		limits.Text(c.Sample.GetRoute(), routename.MaxLen) == nil && c.Sample.GetBasisPoints() <= comparison.FullShare &&
+		limits.Text(c.Sample.GetRoute(), classify.MaxRouteLen) == nil && c.Sample.GetBasisPoints() <= comparison.FullShare &&
 		c.LatencyUs <= limits.LatencyUs && uint64(c.Count) <= limits.CountPerItem && validLatencies(c)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -62,7 +63,7 @@ func (m *Manager) trialObstacle(tx store.ReadTx, l *lineup, accepted []string) (
 		return successor + " has recovered", nil
 	case l.record(standby).GetFailingSymptom() != "":
 		return "a trial compares only failures", nil
-	case slices.Contains(accepted, comparison.Migration), slices.Contains(accepted, comparison.Failure.String()):
+	case slices.Contains(accepted, comparison.Migration), slices.Contains(accepted, classify.Failure.String()):
 		return "an accepted difference turns it off", nil
 	case l.unconfirmed():
 		return "the store was restored", nil

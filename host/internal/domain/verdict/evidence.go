@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 )
 
@@ -137,7 +138,7 @@ func (in *Input) wantsMoreEvidence() bool { return in.canGatherEvidence() && in.
 // an excess of failures. Such callers had the sequential gate by default, which waits as long.
 func (in *Input) unsampledUndecided() bool {
 	a := in.Comparison
-	limited := slices.Contains(a.Accepted, comparison.Failure.String())
+	limited := slices.Contains(a.Accepted, classify.Failure.String())
 	if a.Unsampled == nil || limited {
 		return false
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -35,8 +36,8 @@ func RouteHash(route string) uint32 {
 }
 
 // StoredSymptom converts a symptom for a window, in which 0 is a normal response.
-func StoredSymptom(s comparison.Symptom) uint32 {
-	if s == comparison.None {
+func StoredSymptom(s classify.Symptom) uint32 {
+	if s == classify.None {
 		return 0
 	}
 	return uint32(s) + 1
@@ -72,7 +73,7 @@ func (o Observations) onWorkingRoutes(working []uint32) Observations {
 
 // A probe measures one symptom in observations.
 type probe struct {
-	symptom  comparison.Symptom
+	symptom  classify.Symptom
 	usual    float64       // its rate
 	median   time.Duration // for the symptom Slow
 	accepted []uint32      // routes on which it is deliberate
@@ -80,7 +81,7 @@ type probe struct {
 }
 
 // newProbe returns false if the symptom is accepted, or if its usual rate is unknown.
-func newProbe(s comparison.Symptom, usual *statev1.Histogram, accepted []string) (p probe, known bool) {
+func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (p probe, known bool) {
 	p.symptom = s
 	for _, difference := range accepted {
 		if route, found := strings.CutPrefix(difference, s.String()+":"); found {
@@ -89,9 +90,9 @@ func newProbe(s comparison.Symptom, usual *statev1.Histogram, accepted []string)
 	}
 	rate := tally.Rate{Bad: tally.SymptomCount(usual, StoredSymptom(s)), Total: tally.Total(usual.GetSymptoms())}
 	switch s {
-	case comparison.RedirectLoop, comparison.Empty, comparison.GraphQLError: // only samples show these
+	case classify.RedirectLoop, classify.Empty, classify.GraphQLError: // only samples show these
 		rate.Total = usual.GetSampled()
-	case comparison.Slow:
+	case classify.Slow:
 		p.median = max(tally.Latency(usual, 50), noticeable)
 		rate = tally.Rate{Total: tally.Timed(usual)}
 		for i, n := range usual.GetCounts() {
@@ -106,7 +107,7 @@ func newProbe(s comparison.Symptom, usual *statev1.Histogram, accepted []string)
 
 func (p probe) affects(call *statev1.Observation) bool {
 	has := call.Symptom == StoredSymptom(p.symptom)
-	if p.symptom == comparison.Slow {
+	if p.symptom == classify.Slow {
 		has = call.Symptom == 0 && comparison.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
 	}
 	counts := len(p.only) == 0 || call.Route == 0 || slices.Contains(p.only, call.Route)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -142,10 +143,10 @@ func (p Plan) HasDecidingCheck() bool {
 // LimitedSymptoms lists the symptoms for which an explicit limit replaces the comparison.
 func (p Plan) LimitedSymptoms() (symptoms []string) {
 	if !p.noErrorLimit || p.Limit.CountsOnly {
-		symptoms = append(symptoms, comparison.Failure.String())
+		symptoms = append(symptoms, classify.Failure.String())
 	}
 	if p.Spec.GetMaxLatencyMs() > 0 || p.Spec.GetMaxLatencyRatio() > 0 {
-		symptoms = append(symptoms, comparison.Slow.String())
+		symptoms = append(symptoms, classify.Slow.String())
 	}
 	return symptoms
 }

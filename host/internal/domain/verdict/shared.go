@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/classify"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -44,7 +44,7 @@ const (
 )
 
 // sharedSymptoms are the errors, which a status shows even before a rollout samples calls.
-var sharedSymptoms = []comparison.Symptom{comparison.Failure, comparison.NotFound, comparison.ClientError, comparison.Denied}
+var sharedSymptoms = []classify.Symptom{classify.Failure, classify.NotFound, classify.ClientError, classify.Denied}
 
 // sharedFault holds the rollout while both variants do badly, and rolls back a canary that the
 // pauses have shown to be the cause.
@@ -108,7 +108,7 @@ func (f fault) fixedByCanary() bool {
 }
 
 func nounOf(symptom string) string {
-	if symptom == comparison.Failure.String() {
+	if symptom == classify.Failure.String() {
 		return "failures"
 	}
 	return symptom + " responses"
@@ -124,14 +124,14 @@ func (in *Input) describe(f fault) string {
 }
 
 // sharedProbe returns false for a symptom that the rollout does not watch.
-func (in *Input) sharedProbe(s comparison.Symptom) (probe, bool) {
+func (in *Input) sharedProbe(s classify.Symptom) (probe, bool) {
 	p, known := newProbe(s, in.Usual, in.Comparison.Accepted)
 	// A canary's links can lead to a missing file. Any other error on a route that never works,
 	// such as a poller's 401, only shows that its share of the traffic has changed.
-	if s != comparison.NotFound {
+	if s != classify.NotFound {
 		p.only = in.Traffic.WorkingRoutes
 	}
-	if s == comparison.Failure && len(in.Plan.Spec.GetFailureStatuses()) > 0 {
+	if s == classify.Failure && len(in.Plan.Spec.GetFailureStatuses()) > 0 {
 		return p, false // failures meant something else before the rollout
 	}
 	return p, known
@@ -245,7 +245,7 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 // endPause records the result of an active pause and explains it. It returns "" if the pause continues.
 func (in *Input) endPause(pause *statev1.CanaryPause) string {
 	began, noun := pause.ChangedUnix, nounOf(pause.Symptom)
-	at := slices.IndexFunc(sharedSymptoms, func(s comparison.Symptom) bool { return s.String() == pause.Symptom })
+	at := slices.IndexFunc(sharedSymptoms, func(s classify.Symptom) bool { return s.String() == pause.Symptom })
 	p, watched := in.sharedProbe(sharedSymptoms[max(at, 0)])
 	before, _ := in.Traffic.StableCalls.where(func(call *statev1.Observation) bool { return call.Compared && call.Second <= began }).latest(persistentCalls, persistentSeconds)
 	during, enough := in.Traffic.StableCalls.where(func(call *statev1.Observation) bool {

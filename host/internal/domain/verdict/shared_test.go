@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -14,11 +15,11 @@ import (
 var workingRoute, otherRoute = RouteHash("GET /"), RouteHash("GET /wp-login.php")
 
 // usualWith returns 1,000 sampled calls, of which the given percentage has a symptom.
-func usualWith(s comparison.Symptom, percent uint64) *statev1.Histogram {
+func usualWith(s classify.Symptom, percent uint64) *statev1.Histogram {
 	h := calls(0, 1000)
 	h.Sampled = 1000
 	tally.AddSymptom(h, StoredSymptom(s), 10*percent)
-	tally.AddSymptom(h, StoredSymptom(comparison.None), 1000-10*percent)
+	tally.AddSymptom(h, StoredSymptom(classify.None), 1000-10*percent)
 	return h
 }
 
@@ -28,7 +29,7 @@ func observe(from, until int64, percent int, edits ...func(*statev1.Observation)
 	for i := range int(2 * (from - until)) {
 		call := &statev1.Observation{Second: now.Unix() - from + int64(i/2), Client: uint32(1 + i/3%20), Route: workingRoute, LatencyMs: 20, Compared: true}
 		if i%10 < percent/10 {
-			call.Symptom, call.Route = StoredSymptom(comparison.NotFound), otherRoute
+			call.Symptom, call.Route = StoredSymptom(classify.NotFound), otherRoute
 		}
 		for _, edit := range edits {
 			edit(call)
@@ -46,7 +47,7 @@ func oneScanner(call *statev1.Observation) {
 
 func denied(call *statev1.Observation) {
 	if call.Symptom != 0 {
-		call.Symptom = StoredSymptom(comparison.Denied)
+		call.Symptom = StoredSymptom(classify.Denied)
 	}
 }
 
@@ -57,7 +58,7 @@ func withoutCanary(call *statev1.Observation)  { call.Compared = false }
 // observeSharedFault gives both variants 404s for the last 70 seconds.
 func (in *Input) observeSharedFault(percent int, edits ...func(*statev1.Observation)) {
 	in.FirstStepStarted = now.Add(-5 * time.Minute)
-	in.Usual = usualWith(comparison.NotFound, 0)
+	in.Usual = usualWith(classify.NotFound, 0)
 	t := &in.Traffic
 	t.Second, t.WorkingRoutes = now.Unix(), []uint32{workingRoute}
 	t.StableCalls, t.CanaryCalls = observe(70, 0, percent, edits...), observe(70, 0, percent, edits...)
@@ -72,8 +73,8 @@ func TestSharedFaults(t *testing.T) {
 		"it persists":          {unchanged, true, true},
 		"behind one address":   {func(in *Input) { in.observeSharedFault(30, oneAddress) }, true, true},
 		"a scanner":            {func(in *Input) { in.observeSharedFault(80, oneScanner) }, false, false},
-		"a small increase":     {func(in *Input) { in.Usual = usualWith(comparison.NotFound, 21) }, false, false},
-		"it was usual":         {func(in *Input) { in.Usual = usualWith(comparison.NotFound, 30) }, false, false},
+		"a small increase":     {func(in *Input) { in.Usual = usualWith(classify.NotFound, 21) }, false, false},
+		"it was usual":         {func(in *Input) { in.Usual = usualWith(classify.NotFound, 30) }, false, false},
 		"no calls before":      {func(in *Input) { in.Usual = nil }, false, false},
 		"only an older host's": {func(in *Input) { in.Usual = calls(0, 1000) }, false, false},
 		"it was accepted":      {func(in *Input) { in.Comparison.Accepted = []string{"not-found"} }, false, false},
@@ -157,7 +158,7 @@ func TestASymptomThatDoesNotReturnIsForgotten(t *testing.T) {
 }
 
 func TestNewSymptomAfterThePromotion(t *testing.T) {
-	rare := usualWith(comparison.NotFound, 2)
+	rare := usualWith(classify.NotFound, 2)
 	taking := func(ms uint32) func(*statev1.Observation) {
 		return func(call *statev1.Observation) { call.LatencyMs = ms }
 	}
@@ -173,7 +174,7 @@ func TestNewSymptomAfterThePromotion(t *testing.T) {
 		"for the only client":     {calls: observe(30, 0, 100, onWorkingRoute, oneAddress), usual: rare, want: "not-found"},
 		"a scanner alone":         {calls: observe(30, 0, 100, oneScanner), usual: rare},
 		"a scanner of real pages": {calls: observe(30, 0, 60, onWorkingRoute, oneScanner), usual: rare},
-		"it was usual":            {calls: observe(30, 0, 100, onWorkingRoute), usual: usualWith(comparison.NotFound, 40)},
+		"it was usual":            {calls: observe(30, 0, 100, onWorkingRoute), usual: usualWith(classify.NotFound, 40)},
 		"it was accepted":         {calls: observe(30, 0, 100, onWorkingRoute), usual: rare, accepted: []string{"not-found"}},
 		"nothing is usual":        {calls: observe(30, 0, 100, onWorkingRoute)},
 		"three seconds":           {calls: observe(30, 0, 0, taking(3000)), usual: rare, want: "slow responses"},

@@ -7,7 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/support/units"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/classify"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -58,7 +58,7 @@ func NewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string, 
 	case !enough:
 		return was
 	}
-	for s := comparison.NotFound; s < comparison.None; s++ {
+	for s := classify.NotFound; s < classify.None; s++ {
 		if p, known := newProbe(s, usual, accepted); known && p.widespread(latest, w.GetWorkingRoutes()) {
 			return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(s.String()), p.rate(latest), 100*p.usual))
 		}

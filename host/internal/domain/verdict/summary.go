@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -58,7 +59,7 @@ func mostlyFailed(t *donav1.ComparedTraffic) bool {
 func failuresOf(c *donav1.Cohort) tally.Rate {
 	r := tally.Rate{Total: c.GetRequests()}
 	for _, count := range c.GetSymptoms() {
-		if count.GetSymptom() == comparison.Failure.String() {
+		if count.GetSymptom() == classify.Failure.String() {
 			r.Bad = count.GetRequests()
 		}
 	}

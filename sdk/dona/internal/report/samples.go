@@ -3,7 +3,7 @@ package report
 import (
 	"time"
 
-	"github.com/dodona-project/dodona/internal/routename"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -58,7 +58,7 @@ func (r *Reporter) addSample(call sampledCall) bool {
 
 func (s Sample) proto() *donav1.CallSample {
 	return &donav1.CallSample{
-		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, routename.MaxLen),
+		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, classify.MaxRouteLen),
 		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
 		Missing: s.Missing, GraphqlErrors: s.GraphQLErrors, Visitor: s.Visitor, Source: s.Source, PageWithoutSticky: s.PageWithoutSticky,
 		OpenPage: s.OpenPage,

@@ -1,6 +1,4 @@
-// Package routename groups request paths into routes for the compare gate. The SDK calls it
-// for each request that it samples.
-package routename
+package classify
 
 import (
 	"cmp"
@@ -12,8 +10,8 @@ import (
 )
 
 const (
-	// MaxLen is the longest name of a route, in bytes.
-	MaxLen = 128
+	// MaxRouteLen is the longest name of a route, in bytes.
+	MaxRouteLen = 128
 
 	maxMethodLen  = 16
 	maxSegmentLen = 40
@@ -21,11 +19,11 @@ const (
 	minTokenLen   = 16
 )
 
-// Of names the group of requests that a request belongs to, such as "GET /orders/*".
+// Route names the group of requests that a request belongs to, such as "GET /orders/*".
 // Segments that look like IDs, tokens or email addresses become "*", so they never leave the
 // caller. The name is printable ASCII.
-func Of(method, urlPath string) string {
-	var buffer [MaxLen]byte
+func Route(method, urlPath string) string {
+	var buffer [MaxRouteLen]byte
 	name := append(buffer[:0], cmp.Or(method[:min(len(method), maxMethodLen)], "GET")...)
 	name = append(name, ' ')
 	for segment := range strings.SplitSeq(strings.TrimPrefix(urlPath, "/"), "/") {
@@ -37,7 +35,7 @@ func Of(method, urlPath string) string {
 		default:
 			segment = url.PathEscape(segment)
 		}
-		if len(name)+len("/")+len(segment)+len("/*") > MaxLen {
+		if len(name)+len("/")+len(segment)+len("/*") > MaxRouteLen {
 			return string(append(name, "/*"...))
 		}
 		name = append(append(name, '/'), segment...)

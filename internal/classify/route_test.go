@@ -1,4 +1,4 @@
-package routename
+package classify
 
 import (
 	"strings"
@@ -21,8 +21,8 @@ func TestOf(t *testing.T) {
 		"/<b>\x1b\n`'é":             "/%3Cb%3E%1B%0A%60%27%C3%A9",
 		strings.Repeat("/abc", 100): strings.Repeat("/abc", 30) + "/*",
 	} {
-		if got := Of("", path); got != "GET "+want || len(got) > MaxLen {
-			t.Errorf("Of(%q) = %q, want GET %s", path, got, want)
+		if got := Route("", path); got != "GET "+want || len(got) > MaxRouteLen {
+			t.Errorf("Route(%q) = %q, want GET %s", path, got, want)
 		}
 	}
 }

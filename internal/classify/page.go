@@ -1,0 +1,102 @@
+package classify
+
+import (
+	"fmt"
+	"hash/fnv"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// A page is a route together with a query, because some applications select their content by it.
+// Only a hash of the query leaves the caller.
+
+// maxQueryLen is how much of a query is read, in bytes.
+const maxQueryLen = 1024
+
+// Hash identifies a route without its name. It is 0 only for "".
+func Hash(route string) uint32 {
+	if route == "" {
+		return 0
+	}
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(route)) // never fails
+	return max(1, h.Sum32())
+}
+
+// Query returns the hash that tells the pages of a route apart, or 0 if no parameter selects a
+// page. It ignores the order of the parameters and, as Route does, IDs and tokens.
+func Query(rawQuery string) (hash uint32) {
+	for parameter := range strings.SplitSeq(rawQuery[:min(len(rawQuery), maxQueryLen)], "&") {
+		key, value, _ := strings.Cut(parameter, "=")
+		// Frameworks add parameters such as _rsc, and campaigns add utm_source.
+		isNoise := strings.HasPrefix(key, "_") || strings.HasPrefix(key, "utm_") || isID(key)
+		if key == "" || isNoise {
+			continue
+		}
+		if decoded, err := url.QueryUnescape(value); err == nil {
+			value = decoded
+		}
+		hash += Hash(Route(key, value))
+	}
+	return hash
+}
+
+// PrivateRoute names a route whose path must not be stored. No result of Route contains "#".
+func PrivateRoute(method string, hash uint32) string { return fmt.Sprintf("%s /#%08x", method, hash) }
+
+// Method returns the HTTP method of a route. That of a gRPC method or a declared route is POST.
+func Method(route string) string {
+	if method, _, found := strings.Cut(route, " /"); found {
+		return method
+	}
+	return "POST"
+}
+
+const querySeparator = "?#"
+
+// Page names one page of a route.
+func Page(route string, query uint32) string {
+	if query == 0 {
+		return route
+	}
+	return fmt.Sprintf("%s%s%08x", route, querySeparator, query)
+}
+
+// SplitPage returns the route of a page, and the rest of its name.
+func SplitPage(page string) (route, rest string) {
+	route, _, _ = strings.Cut(page, querySeparator)
+	return route, page[len(route):]
+}
+
+// RouteHash is Hash for a name from Route, PrivateRoute or Page.
+func RouteHash(name string) (hash uint32) {
+	route, _ := SplitPage(name)
+	if _, digits, private := strings.Cut(route, " /#"); private {
+		if _, err := fmt.Sscanf(digits, "%x", &hash); err == nil {
+			return hash
+		}
+	}
+	return Hash(route)
+}
+
+// Covers reports whether a list of accepted differences includes one. Each is SYMPTOM or
+// SYMPTOM:PAGE. A route includes its pages, and matches its private name.
+func Covers(accepted []string, difference string) bool {
+	symptom, page, _ := strings.Cut(difference, ":")
+	_, query := SplitPage(page)
+	return slices.ContainsFunc(accepted, func(entry string) bool {
+		acceptedSymptom, acceptedPage, hasPage := strings.Cut(entry, ":")
+		if acceptedSymptom != symptom || !hasPage {
+			return acceptedSymptom == symptom
+		}
+		_, acceptedQuery := SplitPage(acceptedPage)
+		return RouteHash(acceptedPage) == RouteHash(page) && (acceptedQuery == "" || acceptedQuery == query)
+	})
+}
+
+// IsHidden reports whether a path or route names a dot file, such as /.env. No site is required
+// to serve those, apart from /.well-known.
+func IsHidden(urlPath string) bool {
+	return strings.Count(urlPath, "/.") > strings.Count(urlPath, "/.well-known/")
+}
