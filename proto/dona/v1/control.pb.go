@@ -1433,6 +1433,9 @@ type WatchConfigRequest struct {
 	CallerService string                 `protobuf:"bytes,6,opt,name=caller_service,json=callerService,proto3" json:"caller_service,omitempty"` // checked against the peer's SPIFFE ID under mTLS
 	CallerRegion  string                 `protobuf:"bytes,7,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
 	DigestFormat  uint32                 `protobuf:"varint,8,opt,name=digest_format,json=digestFormat,proto3" json:"digest_format,omitempty"` // newest format that the client supports; 0 = 1
+	// Identifies a proxy's machine and listen address. Stops and drains do not wait for a
+	// disconnected client with the same value, identity and IP address. Empty = it replaces none.
+	ListenerId    string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1521,6 +1524,13 @@ func (x *WatchConfigRequest) GetDigestFormat() uint32 {
 		return x.DigestFormat
 	}
 	return 0
+}
+
+func (x *WatchConfigRequest) GetListenerId() string {
+	if x != nil {
+		return x.ListenerId
+	}
+	return ""
 }
 
 // The configuration that a client needs to route every request in process.
@@ -8946,7 +8956,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\tR\aleaseId\x12\x1e\n" +
 	"\n" +
 	"heartbeats\x18\x02 \x01(\x04R\n" +
-	"heartbeats\"\xa7\x02\n" +
+	"heartbeats\"\xc8\x02\n" +
 	"\x12WatchConfigRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12!\n" +
@@ -8955,7 +8965,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\faccept_delta\x18\x05 \x01(\bR\vacceptDelta\x12%\n" +
 	"\x0ecaller_service\x18\x06 \x01(\tR\rcallerService\x12#\n" +
 	"\rcaller_region\x18\a \x01(\tR\fcallerRegion\x12#\n" +
-	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\"\xf3\a\n" +
+	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\x12\x1f\n" +
+	"\vlistener_id\x18\t \x01(\tR\n" +
+	"listenerId\"\xf3\a\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +

@@ -2041,13 +2041,14 @@ func (x *Watchers) GetGroups() []*WatcherGroup {
 type WatcherGroup struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Host           string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	Process        string                 `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`                                      // as in HostRecord
-	Clients        []uint32               `protobuf:"fixed32,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`                             // FNV-1a hashes of their names, sorted
-	WeightsVersion uint64                 `protobuf:"varint,4,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"` // the version of the weights that they have confirmed; 0 = none
-	StoreFirst     uint64                 `protobuf:"varint,5,opt,name=store_first,json=storeFirst,proto3" json:"store_first,omitempty"`             // the first revision since the store's last failover, when they did so
-	Missing        bool                   `protobuf:"varint,6,opt,name=missing,proto3" json:"missing,omitempty"`                                     // their watches ended, but they did not close them
-	SinceMs        int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                      // store clock, when they went missing or fell behind, or the process stopped; 0 = none of these
-	ReportsOnly    bool                   `protobuf:"varint,8,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`          // they send their reports to this host, but watch on another
+	Process        string                 `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`                                                                                   // as in HostRecord
+	Clients        []uint32               `protobuf:"fixed32,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`                                                                          // FNV-1a hashes of their names, sorted
+	WeightsVersion uint64                 `protobuf:"varint,4,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`                                              // the version of the weights that they have confirmed; 0 = none
+	StoreFirst     uint64                 `protobuf:"varint,5,opt,name=store_first,json=storeFirst,proto3" json:"store_first,omitempty"`                                                          // the first revision since the store's last failover, when they did so
+	Missing        bool                   `protobuf:"varint,6,opt,name=missing,proto3" json:"missing,omitempty"`                                                                                  // their watches ended, but they did not close them
+	SinceMs        int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                                                                   // store clock, when they went missing or fell behind, or the process stopped; 0 = none of these
+	ReportsOnly    bool                   `protobuf:"varint,8,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`                                                       // they send their reports to this host, but watch on another
+	Listeners      map[uint32]uint32      `protobuf:"bytes,9,rep,name=listeners,proto3" json:"listeners,omitempty" protobuf_key:"fixed32,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"` // by client, for proxies: a hash that a restart preserves
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2136,6 +2137,13 @@ func (x *WatcherGroup) GetReportsOnly() bool {
 		return x.ReportsOnly
 	}
 	return false
+}
+
+func (x *WatcherGroup) GetListeners() map[uint32]uint32 {
+	if x != nil {
+		return x.Listeners
+	}
+	return nil
 }
 
 var File_state_v1_service_proto protoreflect.FileDescriptor
@@ -2336,7 +2344,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06errors\x18\x02 \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\x12'\n" +
 	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outage\":\n" +
 	"\bWatchers\x12.\n" +
-	"\x06groups\x18\x01 \x03(\v2\x16.state.v1.WatcherGroupR\x06groups\"\xf8\x01\n" +
+	"\x06groups\x18\x01 \x03(\v2\x16.state.v1.WatcherGroupR\x06groups\"\xfb\x02\n" +
 	"\fWatcherGroup\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\tR\aprocess\x12\x18\n" +
@@ -2346,7 +2354,11 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"storeFirst\x12\x18\n" +
 	"\amissing\x18\x06 \x01(\bR\amissing\x12\x19\n" +
 	"\bsince_ms\x18\a \x01(\x03R\asinceMs\x12!\n" +
-	"\freports_only\x18\b \x01(\bR\vreportsOnlyB\x96\x01\n" +
+	"\freports_only\x18\b \x01(\bR\vreportsOnly\x12C\n" +
+	"\tlisteners\x18\t \x03(\v2%.state.v1.WatcherGroup.ListenersEntryR\tlisteners\x1a<\n" +
+	"\x0eListenersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\aR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\aR\x05value:\x028\x01B\x96\x01\n" +
 	"\fcom.state.v1B\fServiceProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -2362,7 +2374,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -2396,59 +2408,61 @@ var file_state_v1_service_proto_goTypes = []any{
 	nil,                            // 29: state.v1.LastResortState.ServedMsEntry
 	nil,                            // 30: state.v1.VariantHistory.SyncedEntry
 	nil,                            // 31: state.v1.VariantHistory.UpdatesEntry
-	(v1.Reason)(0),                 // 32: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 33: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0),  // 34: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 35: state.v1.Leftovers
-	(*Histogram)(nil),              // 36: state.v1.Histogram
-	(*v1.FlagRule)(nil),            // 37: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 38: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 39: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 40: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 41: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 42: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 43: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 44: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 45: dona.v1.SyncVariantsRequest
+	nil,                            // 32: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 33: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 34: dona.v1.Endpoint
+	(v1.VariantStatus_Outcome)(0),  // 35: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 36: state.v1.Leftovers
+	(*Histogram)(nil),              // 37: state.v1.Histogram
+	(*v1.FlagRule)(nil),            // 38: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 39: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 40: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 41: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 42: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 43: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 44: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 45: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 46: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	32, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	33, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	33, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	34, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
 	28, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
 	29, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	33, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	34, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	15, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
 	30, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
 	31, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
 	0,  // 13: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	34, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	35, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	36, // 16: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	37, // 17: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	38, // 18: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	35, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	36, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	37, // 16: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	38, // 17: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	39, // 18: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
 	18, // 19: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
 	18, // 20: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	37, // 21: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	38, // 22: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	39, // 23: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	38, // 21: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	39, // 22: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	40, // 23: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
 	21, // 24: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	40, // 25: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	41, // 26: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	42, // 27: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	43, // 28: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	44, // 29: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	41, // 25: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	42, // 26: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	43, // 27: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	44, // 28: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	45, // 29: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
 	27, // 30: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	45, // 31: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	32, // 31: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	46, // 32: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2465,7 +2479,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
