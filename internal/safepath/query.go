@@ -8,11 +8,14 @@ import (
 )
 
 // secretKeys name a query parameter that may be valid only once.
-var secretKeys = []string{"action", "auth", "code", "key", "nonce", "otp", "secret", "sig", "signature", "state", "ticket"}
+var secretKeys = []string{"auth", "code", "key", "nonce", "otp", "secret", "sig", "signature", "state", "ticket"}
+
+// readingActions are the values of a parameter named action that only select a view.
+var readingActions = []string{"browse", "detail", "details", "display", "history", "index", "list", "search", "show", "view"}
 
 // restraintKeys name a query parameter without which a request may do more, or take longer.
 var restraintKeys = []string{
-	"check", "count", "dry", "dryrun", "first", "limit", "max", "noop", "peek", "per", "preview", "readonly", "simulate",
+	"action", "check", "count", "dry", "dryrun", "first", "limit", "max", "noop", "peek", "per", "preview", "readonly", "simulate",
 	"size", "take", "test", "timeout", "top", "validate", "wait",
 }
 
@@ -37,9 +40,14 @@ func SafeQuery(rawQuery string) bool {
 		if hasWord(key, secretKeys) || unsafeText(key) || slices.ContainsFunc(list, unsafeText) {
 			return false
 		}
+		if hasWord(key, []string{"action"}) && slices.ContainsFunc(list, mayAct) {
+			return false
+		}
 	}
 	return true
 }
+
+func mayAct(action string) bool { return !slices.Contains(readingActions, strings.ToLower(action)) }
 
 // MayOmitQuery reports whether a request with a safe query is also safe without it.
 func MayOmitQuery(rawQuery string) bool {

@@ -47,6 +47,7 @@ func TestSafeQuery(t *testing.T) {
 		"": true, "page=2&q=red+shoes": true, "next=/admin/": true, "a=1&1767139200000": true, "_=1767139200000": true,
 		"t=1767139200000": false, "_=123456": false,
 		"token=a": false, "api_key=a": false, "code=7": false, "do=logout": false, "a=%zz": false, "action=pay": false,
+		"controller=Board&action=show": true, "action=show&action=save": false, "action=": false,
 	} {
 		if SafeQuery(query) != want {
 			t.Errorf("SafeQuery(%q) = %t", query, !want)

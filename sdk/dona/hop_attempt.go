@@ -35,6 +35,7 @@ type attempt struct {
 	upgraded     atomic.Bool
 	received     atomic.Bool       // part of the response body has arrived
 	isCopy       bool              // it is a second opinion, which does not count as traffic
+	isScript     bool              // the response has the media type of HTML, but runs as a script
 	refused      bool              // the endpoint refused the connection
 	reached      bool              // the endpoint accepted the request, but sent no valid response
 	method       string            // the path of a gRPC or gRPC-Web request

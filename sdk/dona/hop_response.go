@@ -18,6 +18,10 @@ import (
 // wrap makes the attempt the body of its response.
 func (a *attempt) wrap(resp *http.Response) {
 	kind := contentType(resp.Header)
+	a.isScript = runsAsScript(a.req, resp)
+	if v := a.hop.visit; v != nil {
+		v.isScript = a.isScript
+	}
 	a.resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)
 	resp.Body = a
@@ -51,6 +55,7 @@ func (a *attempt) wrap(resp *http.Response) {
 	if a.method != "" && (resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusNotFound) && a.hop.service.calls.Routes.Served(a.method) {
 		a.status.Failure = true
 	}
+	a.recordHistory()
 	if writer, ok := a.body.(io.Writer); ok {
 		resp.Body = &duplex{a, writer}
 		a.upgraded.Store(true)

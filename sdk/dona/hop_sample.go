@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 )
@@ -42,6 +42,9 @@ func (a *attempt) sample(complete bool) (s report.Sample) {
 		return s
 	}
 	s.Route = classify.Route(a.req.Method, a.req.URL.Path)
+	s.Query = classify.Query(a.req.URL.RawQuery)
+	s.AnonymousRead = a.hop.isAnonymousRead(a.req)
+	a.describeHistory(&s)
 	if a.resp != nil {
 		a.describeResponse(&s, complete)
 	}
@@ -50,7 +53,7 @@ func (a *attempt) sample(complete bool) (s report.Sample) {
 
 func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 	h, req, status := a.hop, a.req, a.resp.StatusCode
-	kind := kindOf(req)
+	kind := a.kind()
 	switch {
 	case kind.missing(a.resp):
 		s.Missing = status == http.StatusOK
@@ -63,19 +66,31 @@ func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 		s.GraphQLErrors = a.graphQL != nil && a.graphQL.HasErrors()
 		loadsPage := kind.page && isHTML(a.resp)
 		s.PageWithoutSticky = loadsPage && h.visit == nil && h.anonymous()
-	case status/100 == 3 && safeMethod(req.Method):
-		s.RedirectLoop = redirectsToItself(&a.out, a.resp.Header.Get("Location"))
+	case classify.Status(status) == classify.Redirect:
+		var target *url.URL
+		s.Redirect, target = redirectOf(&a.out, a.resp)
+		if s.Redirect == classify.WithinSite {
+			s.RedirectRoute = classify.Hash(classify.Route(http.MethodGet, target.Path))
+		}
 	}
 }
 
-// redirectsToItself ignores the query, to which a login page usually adds the previous URL.
-func redirectsToItself(req *http.Request, location string) bool {
-	base := url.URL{Host: req.Host, Path: req.URL.Path}
-	target, err := base.Parse(location)
-	if err != nil || location == "" {
-		return false
+// redirectOf classifies the response to an outbound request. The target is nil unless it is a
+// valid redirect.
+func redirectOf(req *http.Request, resp *http.Response) (kind donav1.RedirectKind, target *url.URL) {
+	from := siteOf(req)
+	from.Path, from.RawQuery = req.URL.Path, req.URL.RawQuery
+	target = classify.RedirectTarget(&from, resp)
+	if target == nil {
+		return kind, nil
 	}
-	return target.Path == base.Path && strings.EqualFold(target.Host, base.Host)
+	return classify.KindOfRedirect(&from, target, safeMethod(req.Method)), target
+}
+
+// isAnonymousRead reports whether anybody could have sent a request, such as a scraper.
+func (h *hop) isAnonymousRead(req *http.Request) bool {
+	hasCredentials := req.Header.Get("Cookie") != "" || req.Header.Get("Authorization") != "" || req.Header.Get("X-Api-Key") != ""
+	return isRead(req) && h.anonymous() && !hasCredentials
 }
 
 // anonymous reports whether an outside client's request brought no unit of its own.

@@ -20,6 +20,13 @@ type requestKind struct {
 
 	retriable bool // another variant may be tried if the resource is missing
 	code      bool // the path names a script or a style sheet
+	isScript  bool // the latest response runs as a script, despite its media type
+}
+
+func (a *attempt) kind() requestKind {
+	k := kindOf(a.req)
+	k.isScript = a.isScript
+	return k
 }
 
 func kindOf(req *http.Request) (k requestKind) {
@@ -49,7 +56,7 @@ func isHTML(resp *http.Response) bool {
 // missing reports whether a variant lacks the resource. Servers of single-page applications
 // respond to any unknown path with their index page.
 func (k requestKind) missing(resp *http.Response) bool {
-	indexPage := k.code && resp.StatusCode == http.StatusOK && isHTML(resp)
+	indexPage := k.code && !k.isScript && resp.StatusCode == http.StatusOK && isHTML(resp)
 	return k.retriable && (resp.StatusCode == http.StatusNotFound || indexPage)
 }
 

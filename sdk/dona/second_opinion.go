@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
@@ -15,29 +14,23 @@ import (
 // copyTimeout is how long a visitor waits for the headers of stable's response to a copy.
 const copyTimeout = 10 * time.Second
 
-// pairSymptom names the symptom of a status that calls for a second opinion, or returns "". It
-// also reports whether the visitor is better served by stable. A restriction may be deliberate.
-func pairSymptom(status int) (symptom string, replace bool) {
-	switch status {
-	case http.StatusNotFound, http.StatusGone:
-		return "not-found", true
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return "denied", false
-	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
-		return "redirect", false
+// wantsOpinion reports whether stable's response could show that a symptom is the canary's fault.
+func (h *hop) wantsOpinion(req *http.Request, symptom classify.Symptom) bool {
+	switch symptom {
+	case classify.Failure, classify.NotFound, classify.Redirect: // the hosts excuse a redirect that works
+		return true
+	case classify.Denied: // the rehearsal has tried the public pages, so this client may be blocked on purpose
+		return !h.isAnonymousRead(req)
 	}
-	if status >= http.StatusInternalServerError {
-		return "failure", true
-	}
-	return "", false
+	return false
 }
 
 // secondOpinion reports the canary's response to a repeatable request. If that has a symptom on a
 // route that works on stable, it sends the request there too. It returns the visitor's response.
 func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *http.Response, settings *donav1.RehearsalSettings) *http.Response {
 	s, route := h.service, classify.Route(req.Method, req.URL.Path)
-	symptom, replace := pairSymptom(resp.StatusCode)
-	accepted := slices.Contains(settings.Accepted, symptom) || slices.Contains(settings.Accepted, symptom+":"+route)
+	symptom := classify.Status(resp.StatusCode)
+	replace := symptom == classify.Failure || symptom == classify.NotFound // a restriction may be deliberate
 	version := s.current.Load().program.Version()
 	report := func(o *donav1.RouteOpinions) {
 		o.Route = route
@@ -49,7 +42,11 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	case succeeded(resp):
 		report(&donav1.RouteOpinions{Normal: 1})
 		return resp
-	case symptom == "", accepted, !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
+	case !h.wantsOpinion(req, symptom):
+		return resp
+	case classify.Covers(settings.Accepted, symptom.String()+":"+classify.Page(route, classify.Query(req.URL.RawQuery))):
+		return resp
+	case !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
 		return resp
 	}
 	pick, found := h.pickVariant(req.Context(), false, func(variant string) bool { return variant == settings.StableVariant })
@@ -60,7 +57,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	other, err := h.sendCopy(base, req, pick)
 	switch {
 	case req.Context().Err() != nil: // the visitor has left
-	case err != nil, other.StatusCode >= http.StatusInternalServerError:
+	case err != nil, classify.Status(other.StatusCode) == classify.Failure:
 		report(&donav1.RouteOpinions{Agreed: 1, StableFailed: 1})
 	case !succeeded(other):
 		report(&donav1.RouteOpinions{Agreed: 1})

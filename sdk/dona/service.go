@@ -34,6 +34,7 @@ type Service struct {
 	sampler   sampler
 	pages     recentPages
 	rehearsal rehearsalState
+	history   pageHistory
 	confirmed confirmations
 	probing   sync.Once
 

@@ -15,12 +15,15 @@ const maxSamples = 512
 type Sample struct {
 	Route                   string
 	Client, Visitor, Source uint32
+	Query, RedirectRoute    uint32
+	Redirect                donav1.RedirectKind
 	Share                   uint16
 
 	Selected bool // false = the call has no sample
 
-	Pinned, Empty, RedirectLoop, ForeignAsset, Trial    bool
+	Pinned, Empty, ForeignAsset, Trial                  bool
 	Missing, GraphQLErrors, PageWithoutSticky, OpenPage bool
+	AnonymousRead, WorksOnStable, WorkedForClient       bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -59,8 +62,9 @@ func (r *Reporter) addSample(call sampledCall) bool {
 func (s Sample) proto() *donav1.CallSample {
 	return &donav1.CallSample{
 		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, classify.MaxRouteLen),
-		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.RedirectLoop, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
+		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.Redirect == classify.ToItself, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
 		Missing: s.Missing, GraphqlErrors: s.GraphQLErrors, Visitor: s.Visitor, Source: s.Source, PageWithoutSticky: s.PageWithoutSticky,
-		OpenPage: s.OpenPage,
+		OpenPage: s.OpenPage, Query: s.Query, Redirect: s.Redirect, RedirectRoute: s.RedirectRoute,
+		AnonymousRead: s.AnonymousRead, WorksOnStable: s.WorksOnStable, WorkedForClient: s.WorkedForClient,
 	}
 }

@@ -1,0 +1,70 @@
+package dona
+
+import (
+	"net/http"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
+	"github.com/dodona-project/dodona/sdk/dona/internal/report"
+	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
+)
+
+// pageHistory remembers which pages have worked for which clients, if a service rehearses. The
+// hosts get samples only during a rollout, and a site's few users may be on the canary from its start.
+type pageHistory struct {
+	sampler       sampler
+	reads, writes visits.History // separate, so that a crawler does not displace the rare writes
+}
+
+func (p *pageHistory) of(req *http.Request) *visits.History {
+	if isRead(req) {
+		return &p.reads
+	}
+	return &p.writes
+}
+
+// uses returns the keys of an attempt's page on a variant.
+func (a *attempt) uses(variant string) (byAll, byClient visits.Use) {
+	h, req := a.hop, a.req
+	byAll = visits.Use{Variant: variant, Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(req.URL.RawQuery)}
+	byClient = byAll
+	if h.anonymous() {
+		byClient.Client = h.networkHash(hash.Offset, req)
+	} else {
+		byClient.Client = keyedHash(hash.Offset, h.request.Unit)
+	}
+	return byAll, byClient
+}
+
+// recordHistory adds a sample of an ingress's responses to the history.
+func (a *attempt) recordHistory() {
+	s := a.hop.service
+	learns := a.hop.inbound != nil && s.ingress.Load().rehearsal != nil
+	if !learns || a.method != "" || !s.history.sampler.selects() {
+		return
+	}
+	symptom := classify.Status(a.resp.StatusCode)
+	success := symptom == classify.None && !a.kind().missing(a.resp)
+	if symptom == classify.Redirect {
+		kind, _ := redirectOf(&a.out, a.resp)
+		success = kind != classify.ToItself && kind != classify.ToLocalhost
+	}
+	success = success && !a.status.Failure
+	byAll, byClient := a.uses(a.pick.Endpoint.Variant)
+	history := s.history.of(a.req)
+	history.Add(byAll, success)
+	history.Add(byClient, success)
+}
+
+// describeHistory tells the hosts how a page of the canary has done on stable.
+func (a *attempt) describeHistory(s *report.Sample) {
+	service := a.hop.service
+	settings := service.ingress.Load().rehearsal
+	if a.hop.inbound == nil || a.pick.Endpoint.Variant != settings.GetCanaryVariant() {
+		return
+	}
+	byAll, byClient := a.uses(settings.GetStableVariant())
+	history := service.history.of(a.req)
+	s.WorksOnStable = history.Works(byAll)
+	s.WorkedForClient = history.Works(byClient)
+}
