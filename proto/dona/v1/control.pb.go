@@ -8101,6 +8101,7 @@ type Comparison struct {
 	FailedRoutes     []*FailedRoute   `protobuf:"bytes,11,rep,name=failed_routes,json=failedRoutes,proto3" json:"failed_routes,omitempty"`              // up to 64
 	UntestedRoutes   uint32           `protobuf:"varint,12,opt,name=untested_routes,json=untestedRoutes,proto3" json:"untested_routes,omitempty"`       // how many routes have worked on stable, and had no request on the canary
 	BlockedAddresses uint32           `protobuf:"varint,13,opt,name=blocked_addresses,json=blockedAddresses,proto3" json:"blocked_addresses,omitempty"` // anonymous clients that only the canary blocks; their requests are not compared
+	BlockedRequests  uint32           `protobuf:"varint,14,opt,name=blocked_requests,json=blockedRequests,proto3" json:"blocked_requests,omitempty"`    // their rejections that were counted before they were recognized
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -8226,27 +8227,36 @@ func (x *Comparison) GetBlockedAddresses() uint32 {
 	return 0
 }
 
+func (x *Comparison) GetBlockedRequests() uint32 {
+	if x != nil {
+		return x.BlockedRequests
+	}
+	return 0
+}
+
 // FailedRoute is a route, or one page of it, that has worked on stable and only failed on the canary.
 type FailedRoute struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Such as "GET /cart". A hash stands for a query, as in "GET /?#1a2b3c4d", and for a path that
 	// few visitors use, as in "POST /#1a2b3c4d".
-	Route            string       `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"`
-	Symptom          string       `protobuf:"bytes,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
-	Code             string       `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`                                                  // of the canary's latest response
-	Redirect         RedirectKind `protobuf:"varint,4,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`               // likewise
-	Failures         uint32       `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`                                         // on the canary
-	SharedFailures   uint32       `protobuf:"varint,6,opt,name=shared_failures,json=sharedFailures,proto3" json:"shared_failures,omitempty"`       // of those, while stable was failing, or of a client that fails there too
-	Clients          uint32       `protobuf:"varint,7,opt,name=clients,proto3" json:"clients,omitempty"`                                           // with failures that are not shared; at most 8 are counted
-	Regressions      uint32       `protobuf:"varint,8,opt,name=regressions,proto3" json:"regressions,omitempty"`                                   // how often one of them succeeded on stable, and failed on the canary next
-	RegressedClients uint32       `protobuf:"varint,9,opt,name=regressed_clients,json=regressedClients,proto3" json:"regressed_clients,omitempty"` // those of the clients for which it works on stable
-	StableSuccesses  uint32       `protobuf:"varint,10,opt,name=stable_successes,json=stableSuccesses,proto3" json:"stable_successes,omitempty"`   // both are halved as they grow; 0 = it worked before the rollout
-	StableFailures   uint32       `protobuf:"varint,11,opt,name=stable_failures,json=stableFailures,proto3" json:"stable_failures,omitempty"`
-	Interleaved      bool         `protobuf:"varint,12,opt,name=interleaved,proto3" json:"interleaved,omitempty"`                      // stable served it between two of the failures
-	FirstUnixMs      int64        `protobuf:"varint,13,opt,name=first_unix_ms,json=firstUnixMs,proto3" json:"first_unix_ms,omitempty"` // when the failures were reported
-	LastUnixMs       int64        `protobuf:"varint,14,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	Route             string       `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"`
+	Symptom           string       `protobuf:"bytes,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Code              string       `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`                                                     // of the canary's latest response
+	Redirect          RedirectKind `protobuf:"varint,4,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`                  // likewise
+	Failures          uint32       `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`                                            // on the canary
+	SharedFailures    uint32       `protobuf:"varint,6,opt,name=shared_failures,json=sharedFailures,proto3" json:"shared_failures,omitempty"`          // of those, while stable was failing, or of a client that fails there too
+	Clients           uint32       `protobuf:"varint,7,opt,name=clients,proto3" json:"clients,omitempty"`                                              // with failures that are not shared; at most 8 are counted
+	RegressedClients  uint32       `protobuf:"varint,8,opt,name=regressed_clients,json=regressedClients,proto3" json:"regressed_clients,omitempty"`    // those of the clients for which it works on stable
+	RegressedFailures uint32       `protobuf:"varint,9,opt,name=regressed_failures,json=regressedFailures,proto3" json:"regressed_failures,omitempty"` // of those clients; at most 3 count after each success on stable
+	StableSuccesses   uint32       `protobuf:"varint,10,opt,name=stable_successes,json=stableSuccesses,proto3" json:"stable_successes,omitempty"`      // both are halved as they grow; 0 = it worked before the rollout
+	StableFailures    uint32       `protobuf:"varint,11,opt,name=stable_failures,json=stableFailures,proto3" json:"stable_failures,omitempty"`
+	Interleaved       bool         `protobuf:"varint,12,opt,name=interleaved,proto3" json:"interleaved,omitempty"`                      // stable served it between two of the failures
+	FirstUnixMs       int64        `protobuf:"varint,13,opt,name=first_unix_ms,json=firstUnixMs,proto3" json:"first_unix_ms,omitempty"` // when the failures were reported
+	LastUnixMs        int64        `protobuf:"varint,14,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
+	ColdFailures      uint32       `protobuf:"varint,15,opt,name=cold_failures,json=coldFailures,proto3" json:"cold_failures,omitempty"`    // of the failures, those that a canary has while it starts, such as 503
+	StableFailing     bool         `protobuf:"varint,16,opt,name=stable_failing,json=stableFailing,proto3" json:"stable_failing,omitempty"` // it has stopped working on stable too
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *FailedRoute) Reset() {
@@ -8328,16 +8338,16 @@ func (x *FailedRoute) GetClients() uint32 {
 	return 0
 }
 
-func (x *FailedRoute) GetRegressions() uint32 {
+func (x *FailedRoute) GetRegressedClients() uint32 {
 	if x != nil {
-		return x.Regressions
+		return x.RegressedClients
 	}
 	return 0
 }
 
-func (x *FailedRoute) GetRegressedClients() uint32 {
+func (x *FailedRoute) GetRegressedFailures() uint32 {
 	if x != nil {
-		return x.RegressedClients
+		return x.RegressedFailures
 	}
 	return 0
 }
@@ -8375,6 +8385,20 @@ func (x *FailedRoute) GetLastUnixMs() int64 {
 		return x.LastUnixMs
 	}
 	return 0
+}
+
+func (x *FailedRoute) GetColdFailures() uint32 {
+	if x != nil {
+		return x.ColdFailures
+	}
+	return 0
+}
+
+func (x *FailedRoute) GetStableFailing() bool {
+	if x != nil {
+		return x.StableFailing
+	}
+	return false
 }
 
 // The calls of one route, or of the whole service.
@@ -9717,7 +9741,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x99\x05\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\xc4\x05\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -9733,7 +9757,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\x129\n" +
 	"\rfailed_routes\x18\v \x03(\v2\x14.dona.v1.FailedRouteR\ffailedRoutes\x12'\n" +
 	"\x0funtested_routes\x18\f \x01(\rR\x0euntestedRoutes\x12+\n" +
-	"\x11blocked_addresses\x18\r \x01(\rR\x10blockedAddresses\"\xee\x03\n" +
+	"\x11blocked_addresses\x18\r \x01(\rR\x10blockedAddresses\x12)\n" +
+	"\x10blocked_requests\x18\x0e \x01(\rR\x0fblockedRequests\"\xc7\x04\n" +
 	"\vFailedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x12\n" +
@@ -9741,16 +9766,18 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bredirect\x18\x04 \x01(\x0e2\x15.dona.v1.RedirectKindR\bredirect\x12\x1a\n" +
 	"\bfailures\x18\x05 \x01(\rR\bfailures\x12'\n" +
 	"\x0fshared_failures\x18\x06 \x01(\rR\x0esharedFailures\x12\x18\n" +
-	"\aclients\x18\a \x01(\rR\aclients\x12 \n" +
-	"\vregressions\x18\b \x01(\rR\vregressions\x12+\n" +
-	"\x11regressed_clients\x18\t \x01(\rR\x10regressedClients\x12)\n" +
+	"\aclients\x18\a \x01(\rR\aclients\x12+\n" +
+	"\x11regressed_clients\x18\b \x01(\rR\x10regressedClients\x12-\n" +
+	"\x12regressed_failures\x18\t \x01(\rR\x11regressedFailures\x12)\n" +
 	"\x10stable_successes\x18\n" +
 	" \x01(\rR\x0fstableSuccesses\x12'\n" +
 	"\x0fstable_failures\x18\v \x01(\rR\x0estableFailures\x12 \n" +
 	"\vinterleaved\x18\f \x01(\bR\vinterleaved\x12\"\n" +
 	"\rfirst_unix_ms\x18\r \x01(\x03R\vfirstUnixMs\x12 \n" +
 	"\flast_unix_ms\x18\x0e \x01(\x03R\n" +
-	"lastUnixMs\"\xac\x01\n" +
+	"lastUnixMs\x12#\n" +
+	"\rcold_failures\x18\x0f \x01(\rR\fcoldFailures\x12%\n" +
+	"\x0estable_failing\x18\x10 \x01(\bR\rstableFailing\"\xac\x01\n" +
 	"\x0fComparedTraffic\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12'\n" +
 	"\x06canary\x18\x02 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +

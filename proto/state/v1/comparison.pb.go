@@ -213,15 +213,14 @@ func (x *ComparisonState) GetServedClients() []uint32 {
 
 // RouteLedger records which routes and pages have worked on each variant.
 type RouteLedger struct {
-	state               protoimpl.MessageState `protogen:"open.v1"`
-	Pages               []byte                 `protobuf:"bytes,1,opt,name=pages,proto3" json:"pages,omitempty"` // tables; see internal/comparison
-	ClientPages         []byte                 `protobuf:"bytes,2,opt,name=client_pages,json=clientPages,proto3" json:"client_pages,omitempty"`
-	Suspects            []*SuspectRoute        `protobuf:"bytes,3,rep,name=suspects,proto3" json:"suspects,omitempty"`
-	StableFailureStreak uint32                 `protobuf:"varint,4,opt,name=stable_failure_streak,json=stableFailureStreak,proto3" json:"stable_failure_streak,omitempty"` // of the whole service
-	StableFailedUnixMs  int64                  `protobuf:"varint,5,opt,name=stable_failed_unix_ms,json=stableFailedUnixMs,proto3" json:"stable_failed_unix_ms,omitempty"`
-	Requests            uint64                 `protobuf:"varint,6,opt,name=requests,proto3" json:"requests,omitempty"` // the service's count at the last update; it differs after an older host has counted calls
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Pages          []byte                 `protobuf:"bytes,1,opt,name=pages,proto3" json:"pages,omitempty"` // tables; see internal/comparison
+	ClientPages    []byte                 `protobuf:"bytes,2,opt,name=client_pages,json=clientPages,proto3" json:"client_pages,omitempty"`
+	Suspects       []*SuspectRoute        `protobuf:"bytes,3,rep,name=suspects,proto3" json:"suspects,omitempty"`
+	RecentFailures uint32                 `protobuf:"fixed32,4,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"` // a bit for each request that was expected to succeed, the latest lowest
+	FailedUnixMs   int64                  `protobuf:"varint,5,opt,name=failed_unix_ms,json=failedUnixMs,proto3" json:"failed_unix_ms,omitempty"`      // the latest of those failures
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RouteLedger) Reset() {
@@ -275,23 +274,16 @@ func (x *RouteLedger) GetSuspects() []*SuspectRoute {
 	return nil
 }
 
-func (x *RouteLedger) GetStableFailureStreak() uint32 {
+func (x *RouteLedger) GetRecentFailures() uint32 {
 	if x != nil {
-		return x.StableFailureStreak
+		return x.RecentFailures
 	}
 	return 0
 }
 
-func (x *RouteLedger) GetStableFailedUnixMs() int64 {
+func (x *RouteLedger) GetFailedUnixMs() int64 {
 	if x != nil {
-		return x.StableFailedUnixMs
-	}
-	return 0
-}
-
-func (x *RouteLedger) GetRequests() uint64 {
-	if x != nil {
-		return x.Requests
+		return x.FailedUnixMs
 	}
 	return 0
 }
@@ -304,7 +296,7 @@ type SuspectRoute struct {
 	Method        string                 `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
 	Counts        *v1.FailedRoute        `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
 	Clients       []*SuspectRoute_Client `protobuf:"bytes,5,rep,name=clients,proto3" json:"clients,omitempty"`
-	StableServed  bool                   `protobuf:"varint,6,opt,name=stable_served,json=stableServed,proto3" json:"stable_served,omitempty"` // since the first failure
+	StableServed  bool                   `protobuf:"varint,6,opt,name=stable_served,json=stableServed,proto3" json:"stable_served,omitempty"` // since the latest failure
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -381,12 +373,13 @@ func (x *SuspectRoute) GetStableServed() bool {
 	return false
 }
 
-// RouteRedirect is a redirect within the site, on either variant.
+// RouteRedirect is a redirect of a read within the site.
 type RouteRedirect struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          uint32                 `protobuf:"fixed32,1,opt,name=from,proto3" json:"from,omitempty"` // hashes of routes
 	To            uint32                 `protobuf:"fixed32,2,opt,name=to,proto3" json:"to,omitempty"`
 	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Canary        bool                   `protobuf:"varint,4,opt,name=canary,proto3" json:"canary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,11 +435,18 @@ func (x *RouteRedirect) GetCount() uint32 {
 	return 0
 }
 
+func (x *RouteRedirect) GetCanary() bool {
+	if x != nil {
+		return x.Canary
+	}
+	return false
+}
+
 // AddressRecord counts the responses with status 403 or 429 to a client address.
 type AddressRecord struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Source          uint32                 `protobuf:"fixed32,1,opt,name=source,proto3" json:"source,omitempty"`
-	BlockedOnCanary uint32                 `protobuf:"varint,2,opt,name=blocked_on_canary,json=blockedOnCanary,proto3" json:"blocked_on_canary,omitempty"`
+	BlockedOnCanary uint32                 `protobuf:"varint,2,opt,name=blocked_on_canary,json=blockedOnCanary,proto3" json:"blocked_on_canary,omitempty"` // until it was excluded
 	BlockedOnStable bool                   `protobuf:"varint,3,opt,name=blocked_on_stable,json=blockedOnStable,proto3" json:"blocked_on_stable,omitempty"`
 	Excluded        bool                   `protobuf:"varint,4,opt,name=excluded,proto3" json:"excluded,omitempty"` // from the comparison
 	unknownFields   protoimpl.UnknownFields
@@ -1077,14 +1077,13 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x06ledger\x18\x10 \x01(\v2\x15.state.v1.RouteLedgerR\x06ledger\x125\n" +
 	"\tredirects\x18\x11 \x03(\v2\x17.state.v1.RouteRedirectR\tredirects\x125\n" +
 	"\taddresses\x18\x12 \x03(\v2\x17.state.v1.AddressRecordR\taddresses\x12%\n" +
-	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClients\"\xfd\x01\n" +
+	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClients\"\xc9\x01\n" +
 	"\vRouteLedger\x12\x14\n" +
 	"\x05pages\x18\x01 \x01(\fR\x05pages\x12!\n" +
 	"\fclient_pages\x18\x02 \x01(\fR\vclientPages\x122\n" +
-	"\bsuspects\x18\x03 \x03(\v2\x16.state.v1.SuspectRouteR\bsuspects\x122\n" +
-	"\x15stable_failure_streak\x18\x04 \x01(\rR\x13stableFailureStreak\x121\n" +
-	"\x15stable_failed_unix_ms\x18\x05 \x01(\x03R\x12stableFailedUnixMs\x12\x1a\n" +
-	"\brequests\x18\x06 \x01(\x04R\brequests\"\xba\x02\n" +
+	"\bsuspects\x18\x03 \x03(\v2\x16.state.v1.SuspectRouteR\bsuspects\x12'\n" +
+	"\x0frecent_failures\x18\x04 \x01(\aR\x0erecentFailures\x12$\n" +
+	"\x0efailed_unix_ms\x18\x05 \x01(\x03R\ffailedUnixMs\"\xba\x02\n" +
 	"\fSuspectRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
 	"\x05query\x18\x02 \x01(\aR\x05query\x12\x16\n" +
@@ -1095,11 +1094,12 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x06Client\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\aR\x04hash\x12\x1a\n" +
 	"\bfailures\x18\x02 \x01(\rR\bfailures\x12 \n" +
-	"\vregressions\x18\x03 \x01(\rR\vregressions\"I\n" +
+	"\vregressions\x18\x03 \x01(\rR\vregressions\"a\n" +
 	"\rRouteRedirect\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\aR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\aR\x02to\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\rR\x05count\"\x9b\x01\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x16\n" +
+	"\x06canary\x18\x04 \x01(\bR\x06canary\"\x9b\x01\n" +
 	"\rAddressRecord\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\aR\x06source\x12*\n" +
 	"\x11blocked_on_canary\x18\x02 \x01(\rR\x0fblockedOnCanary\x12*\n" +
