@@ -49,9 +49,12 @@ type EvaluateRequest struct {
 	Comparison      *v1.Comparison       `protobuf:"bytes,17,opt,name=comparison,proto3" json:"comparison,omitempty"`                         // absent unless the rollout has the compare gate
 	// Set only in a replay, which is sent only to plugins with the capability "replay": the end
 	// of the past step. Use it instead of the current time. A replay has no addresses.
-	ReplayUntil   *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=replay_until,json=replayUntil,proto3" json:"replay_until,omitempty"`
-	DryRun        bool                   `protobuf:"varint,19,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // the result decides no rollout: this is a dry run, a replay or an upgrade trial
-	Rehearsal     *Rehearsal             `protobuf:"bytes,20,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`          // absent unless the rollout rehearses; the gates and replays do not get it
+	ReplayUntil *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=replay_until,json=replayUntil,proto3" json:"replay_until,omitempty"`
+	DryRun      bool                   `protobuf:"varint,19,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // the result decides no rollout: this is a dry run, a replay or an upgrade trial
+	Rehearsal   *Rehearsal             `protobuf:"bytes,20,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`          // absent unless the rollout rehearses; the gates and replays do not get it
+	// The scheme and host at which visitors reach the service, such as https://example.com. A request
+	// to an address above needs them in Host and X-Forwarded-Proto. Empty if unknown.
+	Site          string `protobuf:"bytes,21,opt,name=site,proto3" json:"site,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -224,6 +227,13 @@ func (x *EvaluateRequest) GetRehearsal() *Rehearsal {
 		return x.Rehearsal
 	}
 	return nil
+}
+
+func (x *EvaluateRequest) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
 }
 
 // What a check may request from the variants' addresses.
@@ -736,7 +746,7 @@ var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xce\x06\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe2\x06\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -763,7 +773,8 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"comparison\x12=\n" +
 	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
-	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\"\xe3\x01\n" +
+	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\x12\x12\n" +
+	"\x04site\x18\x15 \x01(\tR\x04site\"\xe3\x01\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
