@@ -4356,8 +4356,11 @@ type StartRolloutRequest struct {
 	Rehearse        *bool    `protobuf:"varint,32,opt,name=rehearse,proto3,oneof" json:"rehearse,omitempty"`
 	RehearsePaths   []string `protobuf:"bytes,33,rep,name=rehearse_paths,json=rehearsePaths,proto3" json:"rehearse_paths,omitempty"`       // at most 32 paths or URLs to request, besides the remembered pages
 	RehearseExclude []string `protobuf:"bytes,34,rep,name=rehearse_exclude,json=rehearseExclude,proto3" json:"rehearse_exclude,omitempty"` // at most 32 path prefixes that are never requested or repeated
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// At most 64 intended differences, as SYMPTOM:[METHOD ]/PATH. A path that ends in /** is a prefix.
+	// Those of the service's template apply too.
+	Accept        []string `protobuf:"bytes,35,rep,name=accept,proto3" json:"accept,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
@@ -4624,6 +4627,13 @@ func (x *StartRolloutRequest) GetRehearsePaths() []string {
 func (x *StartRolloutRequest) GetRehearseExclude() []string {
 	if x != nil {
 		return x.RehearseExclude
+	}
+	return nil
+}
+
+func (x *StartRolloutRequest) GetAccept() []string {
+	if x != nil {
+		return x.Accept
 	}
 	return nil
 }
@@ -4968,6 +4978,9 @@ type RolloutStatus struct {
 	Difference         string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                                              // compare gate or rehearsal: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
 	TrafficBasisPoints uint32                 `protobuf:"varint,27,opt,name=traffic_basis_points,json=trafficBasisPoints,proto3" json:"traffic_basis_points,omitempty"` // rolling update: the canary's share, estimated from the numbers of pods and joined proxies
 	Warnings           []string               `protobuf:"bytes,28,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // settings that weaken this rollout or harm its users
+	Differences        []string               `protobuf:"bytes,29,rep,name=differences,proto3" json:"differences,omitempty"`                                            // every difference that was found and is not accepted yet
+	Accepted           []string               `protobuf:"bytes,30,rep,name=accepted,proto3" json:"accepted,omitempty"`                                                  // by the accept list, by ACCEPT_DIFFERENCE or by inheritance
+	Inherited          []string               `protobuf:"bytes,31,rep,name=inherited,proto3" json:"inherited,omitempty"`                                                // the part of accepted that comes from superseded variants
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -5194,6 +5207,27 @@ func (x *RolloutStatus) GetTrafficBasisPoints() uint32 {
 func (x *RolloutStatus) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetDifferences() []string {
+	if x != nil {
+		return x.Differences
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetInherited() []string {
+	if x != nil {
+		return x.Inherited
 	}
 	return nil
 }
@@ -9315,7 +9349,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x93\v\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xab\v\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -9354,7 +9388,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"shareLimit\x12\x1f\n" +
 	"\brehearse\x18  \x01(\bH\x03R\brehearse\x88\x01\x01\x12%\n" +
 	"\x0erehearse_paths\x18! \x03(\tR\rrehearsePaths\x12)\n" +
-	"\x10rehearse_exclude\x18\" \x03(\tR\x0frehearseExcludeB\x0e\n" +
+	"\x10rehearse_exclude\x18\" \x03(\tR\x0frehearseExclude\x12\x16\n" +
+	"\x06accept\x18# \x03(\tR\x06acceptB\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_secondsB\v\n" +
@@ -9407,7 +9442,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xc9\t\n" +
+	"\"\xa5\n" +
+	"\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -9440,7 +9476,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"difference\x18\x1a \x01(\tR\n" +
 	"difference\x120\n" +
 	"\x14traffic_basis_points\x18\x1b \x01(\rR\x12trafficBasisPoints\x12\x1a\n" +
-	"\bwarnings\x18\x1c \x03(\tR\bwarnings\"\xc1\x01\n" +
+	"\bwarnings\x18\x1c \x03(\tR\bwarnings\x12 \n" +
+	"\vdifferences\x18\x1d \x03(\tR\vdifferences\x12\x1a\n" +
+	"\baccepted\x18\x1e \x03(\tR\baccepted\x12\x1c\n" +
+	"\tinherited\x18\x1f \x03(\tR\tinherited\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +

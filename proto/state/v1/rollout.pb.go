@@ -81,6 +81,10 @@ type Rollout struct {
 	Usual               *Histogram              `protobuf:"bytes,59,opt,name=usual,proto3" json:"usual,omitempty"`                                                     // stable's calls before the rollout
 	Pause               *CanaryPause            `protobuf:"bytes,60,opt,name=pause,proto3" json:"pause,omitempty"`
 	BreachDifferences   []string                `protobuf:"bytes,61,rep,name=breach_differences,json=breachDifferences,proto3" json:"breach_differences,omitempty"` // that the breaching plugins named at the last tick
+	Declared            []string                `protobuf:"bytes,62,rep,name=declared,proto3" json:"declared,omitempty"`                                            // the accept list of the service's template at the start
+	Inherited           []string                `protobuf:"bytes,63,rep,name=inherited,proto3" json:"inherited,omitempty"`                                          // the accepted differences of the variants that the canary superseded
+	StableAccepted      []string                `protobuf:"bytes,64,rep,name=stable_accepted,json=stableAccepted,proto3" json:"stable_accepted,omitempty"`          // the differences with which stable was promoted
+	AllDifferences      []string                `protobuf:"bytes,65,rep,name=all_differences,json=allDifferences,proto3" json:"all_differences,omitempty"`          // after a breach: everything that was found, by route if possible
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -496,6 +500,34 @@ func (x *Rollout) GetPause() *CanaryPause {
 func (x *Rollout) GetBreachDifferences() []string {
 	if x != nil {
 		return x.BreachDifferences
+	}
+	return nil
+}
+
+func (x *Rollout) GetDeclared() []string {
+	if x != nil {
+		return x.Declared
+	}
+	return nil
+}
+
+func (x *Rollout) GetInherited() []string {
+	if x != nil {
+		return x.Inherited
+	}
+	return nil
+}
+
+func (x *Rollout) GetStableAccepted() []string {
+	if x != nil {
+		return x.StableAccepted
+	}
+	return nil
+}
+
+func (x *Rollout) GetAllDifferences() []string {
+	if x != nil {
+		return x.AllDifferences
 	}
 	return nil
 }
@@ -1185,6 +1217,7 @@ type Observation struct {
 	Symptom       uint32                 `protobuf:"varint,4,opt,name=symptom,proto3" json:"symptom,omitempty"` // its index in Histogram.symptoms
 	LatencyMs     uint32                 `protobuf:"varint,5,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
 	Compared      bool                   `protobuf:"varint,6,opt,name=compared,proto3" json:"compared,omitempty"` // the canary had a share of the traffic
+	Accepted      bool                   `protobuf:"varint,7,opt,name=accepted,proto3" json:"accepted,omitempty"` // its symptom, or else slowness, was an accepted difference when it was reported
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1257,6 +1290,13 @@ func (x *Observation) GetLatencyMs() uint32 {
 func (x *Observation) GetCompared() bool {
 	if x != nil {
 		return x.Compared
+	}
+	return false
+}
+
+func (x *Observation) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
 	}
 	return false
 }
@@ -1812,7 +1852,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xac\x11\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xb8\x12\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -1882,7 +1922,11 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"difference\x12)\n" +
 	"\x05usual\x18; \x01(\v2\x13.state.v1.HistogramR\x05usual\x12+\n" +
 	"\x05pause\x18< \x01(\v2\x15.state.v1.CanaryPauseR\x05pause\x12-\n" +
-	"\x12breach_differences\x18= \x03(\tR\x11breachDifferences\"\xbc\x01\n" +
+	"\x12breach_differences\x18= \x03(\tR\x11breachDifferences\x12\x1a\n" +
+	"\bdeclared\x18> \x03(\tR\bdeclared\x12\x1c\n" +
+	"\tinherited\x18? \x03(\tR\tinherited\x12'\n" +
+	"\x0fstable_accepted\x18@ \x03(\tR\x0estableAccepted\x12'\n" +
+	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\"\xbc\x01\n" +
 	"\vCanaryPause\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +
@@ -1945,7 +1989,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\x12-\n" +
 	"\aearlier\x18\x02 \x01(\v2\x13.state.v1.HistogramR\aearlier\x129\n" +
 	"\fobservations\x18\x03 \x03(\v2\x15.state.v1.ObservationR\fobservations\x12%\n" +
-	"\x0eworking_routes\x18\x04 \x03(\aR\rworkingRoutes\"\xa8\x01\n" +
+	"\x0eworking_routes\x18\x04 \x03(\aR\rworkingRoutes\"\xc4\x01\n" +
 	"\vObservation\x12\x16\n" +
 	"\x06second\x18\x01 \x01(\x03R\x06second\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\aR\x06client\x12\x14\n" +
@@ -1953,7 +1997,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\asymptom\x18\x04 \x01(\rR\asymptom\x12\x1d\n" +
 	"\n" +
 	"latency_ms\x18\x05 \x01(\rR\tlatencyMs\x12\x1a\n" +
-	"\bcompared\x18\x06 \x01(\bR\bcompared\"K\n" +
+	"\bcompared\x18\x06 \x01(\bR\bcompared\x12\x1a\n" +
+	"\baccepted\x18\a \x01(\bR\baccepted\"K\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x06second\x18\x01 \x01(\x03R\x06second\x12)\n" +
 	"\x05calls\x18\x02 \x01(\v2\x13.state.v1.HistogramR\x05calls\"\xab\x01\n" +
