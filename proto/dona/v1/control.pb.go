@@ -409,7 +409,7 @@ func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
 func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 0}
 }
 
 // 0 to 14 are the operators of TargetingRule.
@@ -513,7 +513,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18, 0}
 }
 
 type TargetingRule_Operator int32
@@ -598,7 +598,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21, 0}
 }
 
 type AuditEvent_Decision int32
@@ -647,7 +647,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type AnalysisQuery_When int32
@@ -696,7 +696,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -773,7 +773,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type RolloutStatus_State int32
@@ -840,7 +840,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -892,7 +892,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type Deployment_State int32
@@ -950,7 +950,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type EndpointHealth_State int32
@@ -1002,7 +1002,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61, 0}
 }
 
 type Empty struct {
@@ -1435,9 +1435,10 @@ type WatchConfigRequest struct {
 	DigestFormat  uint32                 `protobuf:"varint,8,opt,name=digest_format,json=digestFormat,proto3" json:"digest_format,omitempty"` // newest format that the client supports; 0 = 1
 	// Identifies a proxy's machine and listen address. Stops and drains do not wait for a
 	// disconnected client with the same value, identity and IP address. Empty = it replaces none.
-	ListenerId    string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ListenerId       string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
+	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // if the client proxies requests, it follows ConfigSnapshot.preview
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WatchConfigRequest) Reset() {
@@ -1533,6 +1534,13 @@ func (x *WatchConfigRequest) GetListenerId() string {
 	return ""
 }
 
+func (x *WatchConfigRequest) GetSupportsPreviews() bool {
+	if x != nil {
+		return x.SupportsPreviews
+	}
+	return false
+}
+
 // The configuration that a client needs to route every request in process.
 type ConfigSnapshot struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
@@ -1562,7 +1570,10 @@ type ConfigSnapshot struct {
 	UpstreamTimeoutMs uint32 `protobuf:"varint,17,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"`
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
 	// current value; absent = the service does not rehearse.
-	Rehearsal     *RehearsalSettings `protobuf:"bytes,18,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`
+	Rehearsal *RehearsalSettings `protobuf:"bytes,18,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`
+	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
+	// current value; absent = no rollout is running. GetStatus omits it.
+	Preview       *PreviewTarget `protobuf:"bytes,19,opt,name=preview,proto3" json:"preview,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1723,6 +1734,66 @@ func (x *ConfigSnapshot) GetRehearsal() *RehearsalSettings {
 	return nil
 }
 
+func (x *ConfigSnapshot) GetPreview() *PreviewTarget {
+	if x != nil {
+		return x.Preview
+	}
+	return nil
+}
+
+// The rollout whose preview tokens are valid. They are signed with ConfigSnapshot.cookie_key.
+type PreviewTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId     string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"` // its canary
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewTarget) Reset() {
+	*x = PreviewTarget{}
+	mi := &file_dona_v1_control_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewTarget) ProtoMessage() {}
+
+func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewTarget.ProtoReflect.Descriptor instead.
+func (*PreviewTarget) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PreviewTarget) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *PreviewTarget) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
 // The variants and endpoints that may serve a request that has no eligible endpoint.
 // Residency and quarantine apply.
 //
@@ -1742,7 +1813,7 @@ type LastResort struct {
 
 func (x *LastResort) Reset() {
 	*x = LastResort{}
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1754,7 +1825,7 @@ func (x *LastResort) String() string {
 func (*LastResort) ProtoMessage() {}
 
 func (x *LastResort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1767,7 +1838,7 @@ func (x *LastResort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
 func (*LastResort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LastResort) GetVariants() []string {
@@ -1816,7 +1887,7 @@ type LastResortEndpoint struct {
 
 func (x *LastResortEndpoint) Reset() {
 	*x = LastResortEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1828,7 +1899,7 @@ func (x *LastResortEndpoint) String() string {
 func (*LastResortEndpoint) ProtoMessage() {}
 
 func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1841,7 +1912,7 @@ func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
 func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
@@ -1879,7 +1950,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +1962,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +1975,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Endpoint) GetId() string {
@@ -1971,7 +2042,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1983,7 +2054,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1996,7 +2067,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -2081,7 +2152,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2164,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2177,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Route) GetName() string {
@@ -2142,7 +2213,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2225,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2238,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -2208,7 +2279,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2291,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2304,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -2262,7 +2333,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2345,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2358,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -2332,7 +2403,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2415,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2428,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -2468,7 +2539,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2551,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2564,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -2531,7 +2602,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2543,7 +2614,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2556,7 +2627,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -2677,7 +2748,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2689,7 +2760,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2702,7 +2773,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -2736,7 +2807,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2819,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2832,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -2797,7 +2868,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +2880,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2893,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -2890,7 +2961,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +2973,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +2986,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -2972,7 +3043,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2984,7 +3055,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2997,7 +3068,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -3048,7 +3119,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3131,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3144,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -3196,7 +3267,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3279,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3292,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -3266,7 +3337,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3278,7 +3349,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3291,7 +3362,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -3346,7 +3417,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3358,7 +3429,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3371,7 +3442,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Page) GetUrl() string {
@@ -3431,7 +3502,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3514,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3527,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -3514,7 +3585,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3597,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3610,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -3582,7 +3653,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3665,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3678,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -3643,7 +3714,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3655,7 +3726,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3668,7 +3739,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FlagUse) GetService() string {
@@ -3705,7 +3776,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3788,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3801,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -3795,7 +3866,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +3878,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,7 +3891,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -3959,7 +4030,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4042,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4055,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -4062,7 +4133,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4074,7 +4145,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4087,7 +4158,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -4172,7 +4243,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4184,7 +4255,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4197,7 +4268,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -4246,7 +4317,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4258,7 +4329,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4271,7 +4342,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -4365,7 +4436,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4377,7 +4448,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4390,7 +4461,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -4649,7 +4720,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4732,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4745,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -4725,7 +4796,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4737,7 +4808,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4750,7 +4821,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -4885,7 +4956,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4897,7 +4968,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4910,7 +4981,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -4987,7 +5058,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5070,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5083,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -5252,7 +5323,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5264,7 +5335,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5277,7 +5348,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -5381,7 +5452,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5393,7 +5464,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5406,7 +5477,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -5485,7 +5556,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5568,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5581,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -5563,7 +5634,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5575,7 +5646,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5588,7 +5659,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Artifact) GetService() string {
@@ -5652,7 +5723,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5664,7 +5735,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5677,7 +5748,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -5723,7 +5794,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +5806,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +5819,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Release) GetService() string {
@@ -5820,7 +5891,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5832,7 +5903,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5845,7 +5916,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -5921,7 +5992,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5933,7 +6004,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5946,7 +6017,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Deployment) GetId() string {
@@ -6025,7 +6096,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6037,7 +6108,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6050,7 +6121,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -6100,7 +6171,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6112,7 +6183,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6125,7 +6196,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -6178,7 +6249,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6190,7 +6261,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6203,7 +6274,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -6306,7 +6377,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6318,7 +6389,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6331,7 +6402,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -6368,7 +6439,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6380,7 +6451,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6393,7 +6464,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -6538,7 +6609,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6550,7 +6621,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6563,7 +6634,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -6630,7 +6701,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6642,7 +6713,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6655,7 +6726,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -6715,7 +6786,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6727,7 +6798,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6740,7 +6811,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -6804,7 +6875,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6816,7 +6887,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6829,7 +6900,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -6872,7 +6943,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +6955,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +6968,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -6939,7 +7010,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7022,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7035,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -7055,7 +7126,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7138,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7151,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -7166,7 +7237,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7178,7 +7249,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7191,7 +7262,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -7242,7 +7313,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7254,7 +7325,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7267,7 +7338,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -7317,7 +7388,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7329,7 +7400,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7342,7 +7413,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Ingress) GetService() string {
@@ -7383,7 +7454,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7395,7 +7466,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7408,7 +7479,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -7434,7 +7505,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7446,7 +7517,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7459,7 +7530,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -7480,7 +7551,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7563,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7576,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SharedService) GetService() string {
@@ -7538,7 +7609,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7550,7 +7621,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7563,7 +7634,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -7582,7 +7653,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7594,7 +7665,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7607,7 +7678,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -7626,7 +7697,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7709,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +7722,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -7670,7 +7741,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7682,7 +7753,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7695,7 +7766,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -7715,7 +7786,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7727,7 +7798,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7740,7 +7811,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -7767,7 +7838,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +7850,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7792,7 +7863,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -7819,7 +7890,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7831,7 +7902,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7844,7 +7915,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -7869,7 +7940,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7881,7 +7952,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7894,7 +7965,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 type ListServicesReply struct {
@@ -7906,7 +7977,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7918,7 +7989,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7931,7 +8002,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -7956,7 +8027,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7968,7 +8039,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7981,7 +8052,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -8046,7 +8117,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8058,7 +8129,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8071,7 +8142,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -8142,7 +8213,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8154,7 +8225,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8167,7 +8238,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -8295,7 +8366,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8307,7 +8378,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8320,7 +8391,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -8450,7 +8521,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8462,7 +8533,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8475,7 +8546,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -8519,7 +8590,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8531,7 +8602,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8544,7 +8615,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -8595,7 +8666,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8607,7 +8678,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8620,7 +8691,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -8692,7 +8763,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8704,7 +8775,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8717,7 +8788,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -8799,7 +8870,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8811,7 +8882,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8824,7 +8895,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -9014,7 +9085,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\tR\aleaseId\x12\x1e\n" +
 	"\n" +
 	"heartbeats\x18\x02 \x01(\x04R\n" +
-	"heartbeats\"\xc8\x02\n" +
+	"heartbeats\"\xf5\x02\n" +
 	"\x12WatchConfigRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12!\n" +
@@ -9025,7 +9096,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rcaller_region\x18\a \x01(\tR\fcallerRegion\x12#\n" +
 	"\rdigest_format\x18\b \x01(\rR\fdigestFormat\x12\x1f\n" +
 	"\vlistener_id\x18\t \x01(\tR\n" +
-	"listenerId\"\xf3\a\n" +
+	"listenerId\x12+\n" +
+	"\x11supports_previews\x18\n" +
+	" \x01(\bR\x10supportsPreviews\"\xa5\b\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -9047,7 +9120,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"cookie_key\x18\x10 \x01(\fR\tcookieKey\x12.\n" +
 	"\x13upstream_timeout_ms\x18\x11 \x01(\rR\x11upstreamTimeoutMs\x128\n" +
-	"\trehearsal\x18\x12 \x01(\v2\x1a.dona.v1.RehearsalSettingsR\trehearsal\"O\n" +
+	"\trehearsal\x18\x12 \x01(\v2\x1a.dona.v1.RehearsalSettingsR\trehearsal\x120\n" +
+	"\apreview\x18\x13 \x01(\v2\x16.dona.v1.PreviewTargetR\apreview\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -9059,7 +9133,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xcb\x01\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"H\n" +
+	"\rPreviewTarget\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\"\xcb\x01\n" +
 	"\n" +
 	"LastResort\x12\x1a\n" +
 	"\bvariants\x18\x01 \x03(\tR\bvariants\x129\n" +
@@ -9935,7 +10013,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -9960,255 +10038,257 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*RegisterAck)(nil),                  // 20: dona.v1.RegisterAck
 	(*WatchConfigRequest)(nil),           // 21: dona.v1.WatchConfigRequest
 	(*ConfigSnapshot)(nil),               // 22: dona.v1.ConfigSnapshot
-	(*LastResort)(nil),                   // 23: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 24: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 25: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 26: dona.v1.VariantWeight
-	(*Route)(nil),                        // 27: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 28: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 29: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 30: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 31: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 32: dona.v1.FlagValue
-	(*Condition)(nil),                    // 33: dona.v1.Condition
-	(*Bucketing)(nil),                    // 34: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 35: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 36: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 37: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 38: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 39: dona.v1.StatsBatch
-	(*RehearsalSettings)(nil),            // 40: dona.v1.RehearsalSettings
-	(*RehearsalReport)(nil),              // 41: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 42: dona.v1.Page
-	(*RouteOpinions)(nil),                // 43: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 44: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 45: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 46: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 47: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 48: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 49: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 50: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 51: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 52: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 53: dona.v1.StartRolloutRequest
-	(*RolloutStep)(nil),                  // 54: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 55: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 56: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 57: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 58: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 59: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 60: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 61: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 62: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 63: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 64: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 65: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 66: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 67: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 68: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 69: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 70: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 71: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 72: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 73: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 74: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 75: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 76: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 77: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 78: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 79: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 80: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 81: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 82: dona.v1.IngressRules
-	(*SharedService)(nil),                // 83: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 84: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 85: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 86: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 87: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 88: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 89: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 90: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 91: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 92: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 93: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 94: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 95: dona.v1.Comparison
-	(*FailedRoute)(nil),                  // 96: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 97: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 98: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 99: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 100: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 101: dona.v1.CallSample
-	nil,                                  // 102: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 103: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 104: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 105: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 106: dona.v1.Release.ConfigEntry
-	nil,                                  // 107: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 108: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 109: google.protobuf.Struct
+	(*PreviewTarget)(nil),                // 23: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 24: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 25: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 26: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 27: dona.v1.VariantWeight
+	(*Route)(nil),                        // 28: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 29: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 30: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 31: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 32: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 33: dona.v1.FlagValue
+	(*Condition)(nil),                    // 34: dona.v1.Condition
+	(*Bucketing)(nil),                    // 35: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 36: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 37: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 38: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 39: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 40: dona.v1.StatsBatch
+	(*RehearsalSettings)(nil),            // 41: dona.v1.RehearsalSettings
+	(*RehearsalReport)(nil),              // 42: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 43: dona.v1.Page
+	(*RouteOpinions)(nil),                // 44: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 45: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 46: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 47: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 48: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 49: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 50: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 51: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 52: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 53: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 54: dona.v1.StartRolloutRequest
+	(*RolloutStep)(nil),                  // 55: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 56: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 57: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 58: dona.v1.RolloutStatus
+	(*AnalysisResult)(nil),               // 59: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 60: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 61: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 62: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 63: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 64: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 65: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 66: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 67: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 68: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 69: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 70: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 71: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 72: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 73: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 74: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 75: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 76: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 77: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 78: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 79: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 80: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 81: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 82: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 83: dona.v1.IngressRules
+	(*SharedService)(nil),                // 84: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 85: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 86: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 87: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 88: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 89: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 90: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 91: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 92: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 93: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 94: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 95: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 96: dona.v1.Comparison
+	(*FailedRoute)(nil),                  // 97: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 98: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 99: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 100: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 101: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 102: dona.v1.CallSample
+	nil,                                  // 103: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 104: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 105: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 106: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 107: dona.v1.Release.ConfigEntry
+	nil,                                  // 108: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 109: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 110: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	102, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	25,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	26,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	31,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	30,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	108, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	103, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	26,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	27,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	32,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	31,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	109, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	4,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	5,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	23,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	40,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	24,  // 10: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	26,  // 11: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	25,  // 12: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	6,   // 13: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	27,  // 14: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	29,  // 15: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	36,  // 16: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 17: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	32,  // 18: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	33,  // 19: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	7,   // 20: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	34,  // 21: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	8,   // 22: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	33,  // 23: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	35,  // 24: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	34,  // 25: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	31,  // 26: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	38,  // 27: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	48,  // 28: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	49,  // 29: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	50,  // 30: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	51,  // 31: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	48,  // 32: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	47,  // 33: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	46,  // 34: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	44,  // 35: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	41,  // 36: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	42,  // 37: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	43,  // 38: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	45,  // 39: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	101, // 40: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 41: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	9,   // 42: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	55,  // 43: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	54,  // 44: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	27,  // 45: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	109, // 46: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	10,  // 47: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	11,  // 48: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	12,  // 49: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	58,  // 50: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	54,  // 51: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 52: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	103, // 53: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	104, // 54: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	105, // 55: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	106, // 56: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	13,  // 57: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	53,  // 58: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	13,  // 59: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	14,  // 60: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	30,  // 61: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	109, // 62: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	109, // 63: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	22,  // 64: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	57,  // 65: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	59,  // 66: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	65,  // 67: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	79,  // 68: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	80,  // 69: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	83,  // 70: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	78,  // 71: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	77,  // 72: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	75,  // 73: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	107, // 74: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	25,  // 75: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	71,  // 76: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	72,  // 77: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	73,  // 78: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	74,  // 79: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	76,  // 80: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	15,  // 81: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	30,  // 82: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	109, // 83: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	109, // 84: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 85: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	51,  // 86: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	80,  // 87: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	61,  // 88: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	63,  // 89: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	97,  // 90: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	97,  // 91: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	97,  // 92: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	97,  // 93: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	97,  // 94: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	97,  // 95: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	97,  // 96: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	43,  // 97: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	96,  // 98: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	3,   // 99: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	99,  // 100: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	99,  // 101: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	98,  // 102: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	99,  // 103: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	99,  // 104: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	100, // 105: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	3,   // 106: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	17,  // 107: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	21,  // 108: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	39,  // 109: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	81,  // 110: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	18,  // 111: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	37,  // 112: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	53,  // 113: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	56,  // 114: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	28,  // 115: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	60,  // 116: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	62,  // 117: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	64,  // 118: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	66,  // 119: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	67,  // 120: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	68,  // 121: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	69,  // 122: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	69,  // 123: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	91,  // 124: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	84,  // 125: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	86,  // 126: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	88,  // 127: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	89,  // 128: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	90,  // 129: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	93,  // 130: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	20,  // 131: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	22,  // 132: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	52,  // 133: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	82,  // 134: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	19,  // 135: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	16,  // 136: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	16,  // 137: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	57,  // 138: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	16,  // 139: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	61,  // 140: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	63,  // 141: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	65,  // 142: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	16,  // 143: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	16,  // 144: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	16,  // 145: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	70,  // 146: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	70,  // 147: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	92,  // 148: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	85,  // 149: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	87,  // 150: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	16,  // 151: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	16,  // 152: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	16,  // 153: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	94,  // 154: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	131, // [131:155] is the sub-list for method output_type
-	107, // [107:131] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	24,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	41,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	23,  // 10: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	25,  // 11: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	27,  // 12: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	26,  // 13: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	6,   // 14: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	28,  // 15: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	30,  // 16: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	37,  // 17: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 18: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	33,  // 19: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	34,  // 20: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	7,   // 21: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	35,  // 22: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	8,   // 23: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	34,  // 24: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	36,  // 25: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	35,  // 26: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	32,  // 27: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	39,  // 28: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	49,  // 29: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	50,  // 30: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	51,  // 31: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	52,  // 32: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	49,  // 33: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	48,  // 34: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	47,  // 35: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	45,  // 36: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	42,  // 37: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	43,  // 38: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	44,  // 39: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	46,  // 40: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	102, // 41: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 42: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	9,   // 43: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	56,  // 44: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	55,  // 45: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	28,  // 46: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	110, // 47: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	10,  // 48: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	11,  // 49: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	12,  // 50: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	59,  // 51: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	55,  // 52: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	2,   // 53: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	104, // 54: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	105, // 55: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	106, // 56: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	107, // 57: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	13,  // 58: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	54,  // 59: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	13,  // 60: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	14,  // 61: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	31,  // 62: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	110, // 63: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	110, // 64: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	22,  // 65: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	58,  // 66: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	60,  // 67: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	66,  // 68: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	80,  // 69: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	81,  // 70: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	84,  // 71: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	79,  // 72: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	78,  // 73: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	76,  // 74: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	108, // 75: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	26,  // 76: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	72,  // 77: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	73,  // 78: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	74,  // 79: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	75,  // 80: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	77,  // 81: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	15,  // 82: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	31,  // 83: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	110, // 84: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	110, // 85: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 86: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	52,  // 87: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	81,  // 88: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	62,  // 89: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	64,  // 90: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	98,  // 91: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	98,  // 92: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	98,  // 93: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	98,  // 94: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	98,  // 95: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	98,  // 96: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	98,  // 97: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	44,  // 98: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	97,  // 99: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	3,   // 100: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	100, // 101: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	100, // 102: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	99,  // 103: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	100, // 104: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	100, // 105: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	101, // 106: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	3,   // 107: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	17,  // 108: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	21,  // 109: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	40,  // 110: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	82,  // 111: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	18,  // 112: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	38,  // 113: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	54,  // 114: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	57,  // 115: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	29,  // 116: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	61,  // 117: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	63,  // 118: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	65,  // 119: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	67,  // 120: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	68,  // 121: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	69,  // 122: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	70,  // 123: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	70,  // 124: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	92,  // 125: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	85,  // 126: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	87,  // 127: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	89,  // 128: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	90,  // 129: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	91,  // 130: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	94,  // 131: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	20,  // 132: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	22,  // 133: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	53,  // 134: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	83,  // 135: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	19,  // 136: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	16,  // 137: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	16,  // 138: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	58,  // 139: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	16,  // 140: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	62,  // 141: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	64,  // 142: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	66,  // 143: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	16,  // 144: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	16,  // 145: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	16,  // 146: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	71,  // 147: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	71,  // 148: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	93,  // 149: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	86,  // 150: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	88,  // 151: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	16,  // 152: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	16,  // 153: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	16,  // 154: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	95,  // 155: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	132, // [132:156] is the sub-list for method output_type
+	108, // [108:132] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -10217,22 +10297,22 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
-	file_dona_v1_control_proto_msgTypes[17].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[18].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[37].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[48].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[52].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[49].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      16,
-			NumMessages:   92,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2039,18 +2039,19 @@ func (x *Watchers) GetGroups() []*WatcherGroup {
 
 // Callers of one host process that are in the same state.
 type WatcherGroup struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Host           string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	Process        string                 `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`                                                                                   // as in HostRecord
-	Clients        []uint32               `protobuf:"fixed32,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`                                                                          // FNV-1a hashes of their names, sorted
-	WeightsVersion uint64                 `protobuf:"varint,4,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`                                              // the version of the weights that they have confirmed; 0 = none
-	StoreFirst     uint64                 `protobuf:"varint,5,opt,name=store_first,json=storeFirst,proto3" json:"store_first,omitempty"`                                                          // the first revision since the store's last failover, when they did so
-	Missing        bool                   `protobuf:"varint,6,opt,name=missing,proto3" json:"missing,omitempty"`                                                                                  // their watches ended, but they did not close them
-	SinceMs        int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                                                                   // store clock, when they went missing or fell behind, or the process stopped; 0 = none of these
-	ReportsOnly    bool                   `protobuf:"varint,8,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`                                                       // they send their reports to this host, but watch on another
-	Listeners      map[uint32]uint32      `protobuf:"bytes,9,rep,name=listeners,proto3" json:"listeners,omitempty" protobuf_key:"fixed32,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"` // by client, for proxies: a hash that a restart preserves
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Host             string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Process          string                 `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`                                                                                   // as in HostRecord
+	Clients          []uint32               `protobuf:"fixed32,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`                                                                          // FNV-1a hashes of their names, sorted
+	WeightsVersion   uint64                 `protobuf:"varint,4,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`                                              // the version of the weights that they have confirmed; 0 = none
+	StoreFirst       uint64                 `protobuf:"varint,5,opt,name=store_first,json=storeFirst,proto3" json:"store_first,omitempty"`                                                          // the first revision since the store's last failover, when they did so
+	Missing          bool                   `protobuf:"varint,6,opt,name=missing,proto3" json:"missing,omitempty"`                                                                                  // their watches ended, but they did not close them
+	SinceMs          int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                                                                   // store clock, when they went missing or fell behind, or the process stopped; 0 = none of these
+	ReportsOnly      bool                   `protobuf:"varint,8,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`                                                       // they send their reports to this host, but watch on another
+	Listeners        map[uint32]uint32      `protobuf:"bytes,9,rep,name=listeners,proto3" json:"listeners,omitempty" protobuf_key:"fixed32,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"` // by client, for proxies: a hash that a restart preserves
+	SupportsPreviews bool                   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"`                                       // the clients and their host do
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WatcherGroup) Reset() {
@@ -2144,6 +2145,13 @@ func (x *WatcherGroup) GetListeners() map[uint32]uint32 {
 		return x.Listeners
 	}
 	return nil
+}
+
+func (x *WatcherGroup) GetSupportsPreviews() bool {
+	if x != nil {
+		return x.SupportsPreviews
+	}
+	return false
 }
 
 var File_state_v1_service_proto protoreflect.FileDescriptor
@@ -2344,7 +2352,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06errors\x18\x02 \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\x12'\n" +
 	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outage\":\n" +
 	"\bWatchers\x12.\n" +
-	"\x06groups\x18\x01 \x03(\v2\x16.state.v1.WatcherGroupR\x06groups\"\xfb\x02\n" +
+	"\x06groups\x18\x01 \x03(\v2\x16.state.v1.WatcherGroupR\x06groups\"\xa8\x03\n" +
 	"\fWatcherGroup\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\tR\aprocess\x12\x18\n" +
@@ -2355,7 +2363,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\amissing\x18\x06 \x01(\bR\amissing\x12\x19\n" +
 	"\bsince_ms\x18\a \x01(\x03R\asinceMs\x12!\n" +
 	"\freports_only\x18\b \x01(\bR\vreportsOnly\x12C\n" +
-	"\tlisteners\x18\t \x03(\v2%.state.v1.WatcherGroup.ListenersEntryR\tlisteners\x1a<\n" +
+	"\tlisteners\x18\t \x03(\v2%.state.v1.WatcherGroup.ListenersEntryR\tlisteners\x12+\n" +
+	"\x11supports_previews\x18\n" +
+	" \x01(\bR\x10supportsPreviews\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\aR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\aR\x05value:\x028\x01B\x96\x01\n" +
