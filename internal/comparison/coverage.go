@@ -3,6 +3,7 @@ package comparison
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -12,7 +13,7 @@ import (
 // describeCoverage states how much was measured, and what could have been missed.
 func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) string {
 	if a.Compared == 0 {
-		return "no requests were compared with " + stableName
+		return "no requests were compared with " + stableName + describeUntested(c)
 	}
 	text := fmt.Sprintf("no worse than %s in %d requests", stableName, a.Compared)
 	stable := max(meanRate(c.GetAll().GetStable(), classify.Failure), meanRate(c.GetUnidentified().GetStable(), classify.Failure))
@@ -24,14 +25,15 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 	}
 	var visitors string
 	if a.Sticky {
-		unit := visitorsUnit
-		if a.ComparedClients == 1 {
-			unit = "visitor"
+		people := a.ComparedClients
+		if n := c.GetAll().GetCanary().GetVisitors(); n > 0 { // a client counts again in each draw
+			people = min(people, n)
 		}
-		text += fmt.Sprintf(" from %d %s", a.ComparedClients, unit)
-		visitors = fmt.Sprintf(", or for up to %.0f%% of visitors,", detectable(a.ComparedClients, background))
+		text += " from " + plural(people, "visitor", visitorsUnit)
+		visitors = fmt.Sprintf(", or for up to %.0f%% of visitors,", detectable(people, background))
 	}
 	text += fmt.Sprintf("; failures in up to %.0f%% of requests%s could have been missed", missed, visitors)
+	text += describeUntested(c)
 	var unmeasured []string
 	if c.GetAll().GetStable().GetP50Us()+c.GetUnidentified().GetStable().GetP50Us() == 0 {
 		unmeasured = append(unmeasured, "latency")
@@ -48,11 +50,51 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 	return text + describeRoutes(c, maxCoverageLen-len(text))
 }
 
+// describeUntested counts the routes that have worked on stable but not on the canary, by cause.
+func describeUntested(c *donav1.Comparison) string {
+	const shared, cold, few = "that also failed on stable", "that failed during a cold start", "with too few failures to decide"
+	routes := map[string]map[uint32]bool{shared: {}, cold: {}, few: {}}
+	for _, f := range c.GetFailedRoutes() {
+		cause := few
+		switch {
+		case f.GetStableFailures()+f.GetSharedFailures() > 0:
+			cause = shared
+		case f.GetColdFailures() == f.GetFailures():
+			cause = cold
+		}
+		routes[cause][classify.RouteHash(f.GetRoute())] = true
+	}
+	var parts []string
+	if n := c.GetUntestedRoutes(); n > 0 {
+		parts = append(parts, plural(uint64(n), "route", "routes")+" without a request")
+	}
+	for _, cause := range []string{few, shared, cold} {
+		if n := len(routes[cause]); n > 0 {
+			parts = append(parts, plural(uint64(n), "route", "routes")+" "+cause)
+		}
+	}
+	if n := c.GetBlockedAddresses(); n > 0 {
+		parts = append(parts, plural(uint64(n), "address", "addresses")+" that only the canary blocks")
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return "; not tested: " + strings.Join(parts, ", ")
+}
+
+func plural(n uint64, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprint(n, " ", many)
+}
+
 // describeRoutes lists as many of the compared routes as fit in limit bytes, busiest first.
 func describeRoutes(c *donav1.Comparison, limit int) string {
 	var names []string
 	for _, route := range c.GetRoutes() {
-		if len(controlled(route)) > 0 {
+		failed := slices.ContainsFunc(c.GetFailedRoutes(), func(f *donav1.FailedRoute) bool { return f.GetRoute() == route.GetRoute() })
+		if len(controlled(route)) > 0 && !failed {
 			names = append(names, route.GetRoute())
 		}
 	}

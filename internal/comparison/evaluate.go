@@ -31,7 +31,7 @@ type Assessment struct {
 }
 
 // maxCoverageLen keeps an Assessment within the 1 KiB of state that hosts share.
-const maxCoverageLen = 400
+const maxCoverageLen = 500
 
 // ParseAssessment reads the plugin's state. Invalid state means that there is no evidence.
 func ParseAssessment(state []byte) (a Assessment) {
@@ -58,6 +58,8 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 		basis = &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
 	case f.kind == differingPairs:
 		reply.Detail, basis = f.describePairs(c, req.GetCanaryVariant(), req.GetStableVariant()), c.GetAll()
+	case f.kind == onlyFailed:
+		reply.Detail, basis = f.describeFailedRoute(c, req.GetCanaryVariant(), req.GetStableVariant())
 	case f.kind == afterMoves:
 		reply.Detail, basis = f.describeMoves(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAfterStable()
 	default:
@@ -95,10 +97,16 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	if f.concern != NoConcern {
 		f.located = f.locate(c)
 	}
-	if paired := worstPairs(c); paired.concern > f.concern {
+	paired, certain := worstPairs(c), certainFault(c)
+	if paired.concern > f.concern {
 		f = paired
-		a.NoControl = f.concern == Likely && stepPercent == 100 // the last step would not wait for a proof
 	}
+	if certain.concern > f.concern {
+		f = certain
+		f.located = f.locate(c)
+	}
+	// The last step would not wait for a proof.
+	a.NoControl = f.concern != Proven && max(paired.concern, certain.concern) == Likely && stepPercent == 100
 	if f.concern != Proven && stepPercent == 100 {
 		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {
 			f, a.NoControl = uncontrolled, true

@@ -65,6 +65,7 @@ type finding struct {
 	canaryRate, stableRate float64
 
 	pairs   *donav1.RouteOpinions   // of differingPairs
+	failed  *donav1.FailedRoute     // of onlyFailed
 	located *donav1.ComparedTraffic // where the fault lies, if not in traffic; see locate
 }
 
@@ -76,6 +77,7 @@ const (
 	higherMedian
 	fewNormalResponses
 	differingPairs
+	onlyFailed
 	afterMoves // the traffic's Canary is the visitors who changed variant, and Stable the others
 )
 
@@ -158,6 +160,9 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom
 	if find(t.GetCanary(), s) == nil || s == classify.Slow && !muchSlower(t) || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
 		return finding{}
 	}
+	if onlyBlocked(c, t, s) {
+		return finding{}
+	}
 	periods := controlled(t)
 	if s == classify.Slow && !c.GetCold() {
 		periods = slices.DeleteFunc(periods, (*donav1.ComparedPeriod).GetCold)
@@ -206,6 +211,9 @@ func (f finding) recurs() bool {
 	affected := find(f.subject().GetCanary(), f.symptom)
 	if f.kind == differingPairs { // each pair has its own control
 		return false
+	}
+	if f.kind == onlyFailed { // a draw gives its clients a turn on stable, and others one on the canary
+		return f.failed.GetFailures() >= doubtFailures
 	}
 	return f.kind == afterMoves || affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
 }

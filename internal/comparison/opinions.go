@@ -6,6 +6,8 @@ import (
 	"hash/crc32"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -29,6 +31,7 @@ func (r Recorder) AddOpinions(o *donav1.RouteOpinions) {
 		r.SecondOpinions = []*donav1.RouteOpinions{{}}
 	}
 	addOpinions(r.SecondOpinions[0], o)
+	ledger{r.Ledger}.addOpinions(o)
 	at := slices.IndexFunc(r.SecondOpinions, func(other *donav1.RouteOpinions) bool { return other.Route == o.Route })
 	hash := crc32.ChecksumIEEE([]byte(o.Route))
 	untracked := slices.Contains(r.ServedRoutes, hash) || len(r.ServedRoutes) >= maxServedRoutes
@@ -56,6 +59,21 @@ func addOpinions(total, more *donav1.RouteOpinions) {
 	total.Agreed += more.Agreed
 	total.StableFailed += more.StableFailed
 	total.Code = cmp.Or(more.Code, total.Code)
+}
+
+// opinionsWithoutMoves leaves out the routes that the canary redirects to a working page.
+func (r Recorder) opinionsWithoutMoves() (kept []*donav1.RouteOpinions) {
+	for i, o := range r.SecondOpinions {
+		moved := i > 0 && classify.Code(o.Code) == classify.Redirect && r.hasMoved(classify.Hash(o.Route))
+		if !moved {
+			kept = append(kept, proto.CloneOf(o))
+			continue
+		}
+		service := kept[0]
+		service.Differed -= min(service.Differed, o.Differed)
+		service.Normal += o.Differed
+	}
+	return kept
 }
 
 // worstPairs tests the whole service, and each route on which the canary has never succeeded.

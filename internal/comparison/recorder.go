@@ -46,6 +46,11 @@ type Call struct {
 	Sample *donav1.CallSample // nil if Unidentified
 }
 
+func (c Call) servedByCanary() bool { return c.Canary != c.Pinned }
+
+// person is the same in every draw, and is the address of a client without a unit. 0 is unknown.
+func (c Call) person() uint32 { return cmp.Or(c.Sample.GetSource(), c.Sample.GetVisitor(), c.Client) }
+
 // Recorder accumulates the calls of one rollout in a stored message.
 type Recorder struct{ *statev1.ComparisonState }
 
@@ -79,21 +84,65 @@ func (r Recorder) Add(calls []Call, now time.Time) {
 			}
 			continue
 		}
-		route := r.route(call)
-		if call = markSlow(call, route, r.All); route != nil {
-			r.notePopularity(route, call)
-			r.add(route, routeRows, call)
-		}
-		// A difference that was accepted for a route must not reappear in the service's totals.
-		if call.Symptom != classify.None && call.Route != "" && slices.Contains(r.Accepted, difference(call.Symptom, call.Route)) {
-			call.Symptom, call.Latency = classify.None, 0
-		}
-		r.add(r.All, serviceRows, call)
-		r.add(r.Recent, recentRows, call)
-		r.trackAssignment(call)
+		r.addSampled(call, now)
 	}
 	sortByPopularity(r.Routes)
 	sortByPopularity(r.RejectedRoutes)
+}
+
+func (r Recorder) addSampled(call Call, now time.Time) {
+	moved := r.excusesRedirect(call)
+	if !r.accepts(call, call.page()) {
+		r.addToLedger(call, now)
+	}
+	probesHiddenFile := call.Sample.GetAnonymousRead() && classify.IsHidden(call.Route)
+	if probesHiddenFile || r.excludes(call) {
+		return
+	}
+	r.trackAssignment(r.withoutAccepted(call), moved)
+	onlyPageAccepted := r.accepts(call, call.page()) && !r.accepts(call, call.Route)
+	if moved || onlyPageAccepted {
+		call = call.asNormal()
+	}
+	route := r.route(call)
+	call = markSlow(call, route, r.All)
+	if route != nil {
+		r.notePopularity(route, call)
+		if route.Counts.Route != call.Route { // an accepted prefix would not match its private name
+			call = r.withoutAccepted(call)
+		}
+		r.add(route, routeRows, call)
+		nameRoute(route, call.Route)
+	}
+	call = r.withoutAccepted(call)
+	r.add(r.All, serviceRows, call)
+	r.add(r.Recent, recentRows, call)
+}
+
+// page names the call's page as a failed route would.
+func (c Call) page() string {
+	if c.Symptom == classify.None { // no difference has to be matched
+		return c.Route
+	}
+	return classify.Page(c.Route, cmp.Or(c.Sample.GetQuery(), noQuery))
+}
+
+func (c Call) asNormal() Call {
+	c.Symptom, c.Latency = classify.None, 0
+	return c
+}
+
+// accepts reports whether a call's symptom is accepted for a page, a route, or the service if name is empty.
+func (r Recorder) accepts(call Call, name string) bool {
+	return call.Symptom != classify.None && classify.Covers(r.Accepted, difference(call.Symptom, name))
+}
+
+// withoutAccepted keeps a difference that was accepted for a route out of the service's totals.
+func (r Recorder) withoutAccepted(call Call) Call {
+	if r.accepts(call, call.page()) && !r.accepts(call, "") {
+		return call.asNormal()
+	}
+	return call
 }
 
 // advance ends the cold start and restarts the recent traffic when they are due.
@@ -168,7 +217,9 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 	if r.Final != nil {
 		return r.Final
 	}
-	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted, SecondOpinions: r.SecondOpinions}
+	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted, SecondOpinions: r.opinionsWithoutMoves()}
+	c.BlockedAddresses, c.BlockedRequests = r.blocked()
+	r.summarizeLedger(c)
 	if requestsOf(r.Unidentified.Counts) > 0 {
 		c.Unidentified = summarize(r.Unidentified)
 	}

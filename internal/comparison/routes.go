@@ -14,11 +14,13 @@ const (
 	busiestRoutes         = 32
 	busiestRejectedRoutes = 16
 
-	// A route's popularity grows by clientPopularity for each client, and by 1 for a request
-	// without a unit. Its name is stored only from namedPopularity on, because a path that few
-	// clients use may be private.
+	// A route's popularity grows by clientPopularity for each client in each draw, and by 1 for a
+	// request without a unit. It is tested from namedPopularity on, or once each variant has had
+	// testedRequests. Its name also requires namedVisitors, because a path that few use may be private.
 	clientPopularity = 4
-	namedPopularity  = 5 * clientPopularity
+	namedVisitors    = 5
+	namedPopularity  = namedVisitors * clientPopularity
+	testedRequests   = 10
 )
 
 // route returns the state of a call's route, or nil if it has none. Routes that have only had
@@ -71,9 +73,30 @@ func (r Recorder) notePopularity(route *statev1.TrafficState, call Call) {
 	} else if !tracksClient(route, call.Client) {
 		route.Popularity += clientPopularity
 	}
-	if route.Popularity >= namedPopularity {
-		route.Counts.Route = call.Route
+}
+
+// nameRoute makes a route part of the comparison, under its private name until enough people use it.
+func nameRoute(route *statev1.TrafficState, name string) {
+	counts := route.Counts
+	popular := route.Popularity >= namedPopularity
+	tested := popular || min(counts.Canary.Requests, counts.Stable.Requests) >= testedRequests
+	method := classify.Method(name)
+	switch {
+	case !tested, counts.Route == name:
+	case name == method+" /", popular && hasManyVisitors(route):
+		counts.Route = name
+	case counts.Route == "":
+		counts.Route = classify.PrivateRoute(method, classify.Hash(name))
 	}
+}
+
+// hasManyVisitors counts a person once, also after a new draw.
+func hasManyVisitors(route *statev1.TrafficState) bool {
+	people := map[string]bool{}
+	for table := route.Visitors; len(table) >= visitorRowLen; table = table[visitorRowLen:] {
+		people[string(table[:hashLen])] = true
+	}
+	return len(people) >= namedVisitors || !hasAllVisitors(route)
 }
 
 func sortByPopularity(routes []*statev1.TrafficState) {

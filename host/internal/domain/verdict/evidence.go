@@ -191,7 +191,9 @@ func (in *Input) RequestsNeeded() uint64 {
 func (in *Input) TimeToPromotion() time.Duration {
 	p, a, evidenceStep := in.Plan, in.Comparison, in.Plan.evidenceStep()
 	measuring := p.comparisonDecides() && a.Requests > 0 && !in.FirstStepStarted.IsZero()
-	if !measuring || in.hasSharedFault() {
+	// Nothing tells when a suspicion will be settled, or when a first visitor will arrive.
+	suspects := a.Concern >= comparison.Likely || in.gathersEvidence() && in.investigates()
+	if !measuring || suspects || in.canaryUntried() || in.hasSharedFault() {
 		return 0
 	}
 	// How long the canary takes, in the evidence step, to get n more of something.

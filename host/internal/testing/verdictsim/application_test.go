@@ -98,11 +98,18 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	resp := &http.Response{StatusCode: x.status, Header: http.Header{}, Body: http.NoBody, Request: req}
 	if x.status/100 == 3 && x.status != http.StatusNotModified {
-		resp.Header.Set("Location", (&url.URL{Path: x.location}).String())
+		location := x.location
+		if !s.release.follows { // it may be any path of a log
+			location = (&url.URL{Path: location}).String()
+		}
+		resp.Header.Set("Location", location)
 	}
 	hasBody := req.Method != http.MethodHead && x.status != http.StatusNotModified
 	if n := min(x.bytes, len(body)); n > 0 && hasBody {
 		content := body[:n]
+		if x.html {
+			content = "<" + content[1:]
+		}
 		if link := s.release.links[variant]; path.Ext(link) == ".js" && x.isPage() {
 			content = fmt.Sprintf("<script src=%q></script>%s", link, content)
 		}

@@ -20,6 +20,7 @@ type exchange struct {
 	stream   bool // the response stays open until the client leaves
 	html     bool
 	location string
+	hops     int    // redirects that led to it
 	reached  string // the variant that got it first
 
 	canary    bool
@@ -46,6 +47,7 @@ type release struct {
 
 	links        map[string]string // by variant: a file that a client loads after each page
 	wrongContent bool              // only a rehearsal can detect it
+	follows      bool              // the clients follow redirects within the site
 	noCookies    bool              // the clients are programs that keep no cookies
 	scan         time.Duration     // how long a scanner runs, from the time of the incident
 }

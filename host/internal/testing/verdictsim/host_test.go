@@ -2,6 +2,7 @@ package verdictsim
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -140,8 +141,17 @@ func newHost(t *testing.T, edit func(*donav1.CallOutcome), application http.Roun
 // setHealthy registers or updates a variant's endpoint.
 func (h *host) setHealthy(variant string, healthy bool) {
 	beat := &donav1.EndpointHeartbeat{EndpointId: variant, Address: variant + ":80", Variant: variant, Region: "eu", Draining: !healthy, Failed: !healthy}
+	h.register(beat)
+}
+
+// addEndpoint registers a further endpoint of a variant.
+func (h *host) addEndpoint(variant string, number int) {
+	h.register(&donav1.EndpointHeartbeat{EndpointId: fmt.Sprint(variant, "-", number), Address: fmt.Sprint(variant, ":", 80+number), Variant: variant, Region: "eu"})
+}
+
+func (h *host) register(beat *donav1.EndpointHeartbeat) {
 	must(h.t, h.store.Update(h.t.Context(), store.Soft, func(tx store.Tx) error {
-		return h.plane.Registered(tx, &statev1.Lease{Scope: web, Id: variant}, nil, beat)
+		return h.plane.Registered(tx, &statev1.Lease{Scope: web, Id: beat.EndpointId}, nil, beat)
 	}))
 }
 

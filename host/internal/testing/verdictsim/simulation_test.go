@@ -236,6 +236,12 @@ func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
 		s.pages[x.client] = result.Endpoint.Variant
 	}
 	s.mu.Unlock()
+	if location := response.Header().Get("Location"); s.release.follows && path.IsAbs(location) && x.hops < 5 {
+		next := *x
+		next.method, next.path, next.reached = http.MethodGet, location, ""
+		next.hops++
+		s.send(proxy, &next)
+	}
 	if link := s.release.links[result.Endpoint.Variant]; link != "" && x.isPage() && response.Code == http.StatusOK {
 		linked := *x
 		linked.reached = ""
