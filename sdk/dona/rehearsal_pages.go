@@ -18,14 +18,17 @@ import (
 
 // An ingress reports a page a second on average, and sends stable as many copies.
 const (
-	pageBurst = 200
+	pageBurst = 1000 // a new page has several reports
 	copyBurst = 20
+	// pageReserve is the part of pageBurst that the pages of a single address cannot use up.
+	pageReserve = 200
 )
 
 // rehearsalState is what the ingresses of a client have learned about a service that rehearses.
 type rehearsalState struct {
 	sampler              sampler
 	sites, pages, routes visits.Table // of the variants that are not a canary
+	origins              visits.Table // that they allowed to read a response
 
 	once                 sync.Once
 	pageLimit, copyLimit *rate.Limiter
@@ -64,12 +67,12 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 }
 
 // isRepeatable reports whether Dodona may send a GET or HEAD request of its own to the same URL.
-// It leaves out static files, whose names belong to one version.
+// It leaves out static files, whose names belong to one version, and hidden ones.
 func isRepeatable(req *http.Request, exclude []string) bool {
 	extension := classify.StaticExtension(req.URL.Path)
 	isStatic := extension != "" && extension != ".json"
 	isStateful := hasBody(req) || req.Header.Get("Upgrade") != "" || isSocketIO(req.URL)
-	if isStatic || isStateful {
+	if isStatic || isStateful || classify.IsHidden(req.URL.Path) {
 		return false
 	}
 	return safepath.Safe(req.URL.Path, exclude) && safepath.SafeQuery(req.URL.RawQuery)
@@ -79,14 +82,17 @@ func succeeded(resp *http.Response) bool {
 	return resp.StatusCode/100 == 2 || resp.StatusCode == http.StatusNotModified
 }
 
+func (h *hop) visitsClient(req *http.Request) visits.Client {
+	if h.anonymous() {
+		return visits.NewClient("", h.clientNetwork(req))
+	}
+	return visits.NewClient(h.request.Unit, h.clientNetwork(req))
+}
+
 // learn records a response of a variant that is not a canary, and reports a page that has worked
 // for two clients.
 func (h *hop) learn(req *http.Request, resp *http.Response) {
-	state, unit := &h.service.rehearsal, h.request.Unit
-	if h.anonymous() {
-		unit = ""
-	}
-	client := visits.NewClient(unit, h.clientNetwork(req))
+	state, client := &h.service.rehearsal, h.visitsClient(req)
 	success := succeeded(resp) && !endsSession(resp)
 	redirect := !success && resp.StatusCode/100 == 3
 	state.routes.Add(classify.Route(req.Method, req.URL.Path), client, success, redirect)
@@ -97,6 +103,12 @@ func (h *hop) learn(req *http.Request, resp *http.Response) {
 	// Two clients must have sent the same query, although only its hash is kept.
 	key := page.Url + "?" + safepath.WithoutCacheBuster(req.URL.RawQuery)
 	state.pages.Add(key, client, success, redirect)
+	if origin := page.CorsOrigin; origin != "" { // an application may allow any that a stranger sends
+		state.origins.Add(origin, client, success, false)
+		if !state.origins.Works(origin) || state.origins.Addresses(origin) < min(2, state.pages.Addresses(key)) {
+			page.CorsOrigin = ""
+		}
+	}
 	if success {
 		h.reportPage(&state.pages, key, page)
 	}
@@ -108,7 +120,7 @@ func (h *hop) learnSite(req *http.Request) {
 	state, site := &h.service.rehearsal, siteOf(req)
 	page := &donav1.Page{Url: site.String()}
 	if len(page.Url) <= safepath.MaxURLLen {
-		state.sites.AddPublic(page.Url)
+		state.sites.AddPublic(page.Url, h.visitsClient(req))
 		h.reportPage(&state.sites, page.Url, page)
 	}
 }
@@ -124,9 +136,11 @@ func siteOf(req *http.Request) url.URL {
 
 // reportPage does nothing unless the page's key is due in the table.
 func (h *hop) reportPage(table *visits.Table, key string, page *donav1.Page) {
-	table.Report(key, time.Now(), func(successes uint32) bool {
-		page.Visits = uint64(successes)
-		return h.service.rehearsal.pageLimit.Allow() && h.service.client.reporter.Page(h.service.name, page)
+	table.Report(key, time.Now(), func(successes, addresses uint32) bool {
+		page.Visits, page.Addresses = uint64(successes), addresses
+		limit := h.service.rehearsal.pageLimit
+		reserved := addresses < 2 && limit.Tokens() < pageReserve
+		return !reserved && limit.Allow() && h.service.client.reporter.Page(h.service.name, page)
 	})
 }
 

@@ -19,6 +19,8 @@ func TestPagesThatAreRemembered(t *testing.T) {
 		{"/api/items?pageSize=10", json, ""},
 		{"/api/items?token=a", json, ""},
 		{"/api/items?t=1767139200000", json, ""},
+		{"/.env", html, ""},
+		{"/.git/config", html, ""},
 		{"/backup", "application/zip", ""},
 	} {
 		req := httptest.NewRequest(http.MethodGet, c.target, nil)

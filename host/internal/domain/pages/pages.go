@@ -25,6 +25,9 @@ const (
 	maxOfRoute   = 3
 	maxMediaType = 100
 	halfLife     = 7 * 24 * time.Hour
+	lifetime     = 90 * 24 * time.Hour // after a page's last report
+	// assumedAddresses stands for the count that older proxies omit. They require two clients.
+	assumedAddresses = 2
 )
 
 // Key is the key of a service's remembered pages.
@@ -35,7 +38,8 @@ func load(tx store.ReadTx, service string) (*statev1.RememberedPages, error) {
 	return record, rollouts.LoadOptional(tx, Key(service), record)
 }
 
-// Remember adds the visits of valid pages, and forgets the least important pages beyond the limit.
+// Remember adds the visits of valid pages, and forgets expired pages and the least important ones
+// beyond the limit. A site without visitors therefore keeps its pages.
 func Remember(tx store.Tx, service string, reported []*donav1.Page, now time.Time) error {
 	reported = slices.DeleteFunc(slices.Clone(reported), func(p *donav1.Page) bool { return !valid(p) })
 	if len(reported) == 0 {
@@ -45,11 +49,15 @@ func Remember(tx store.Tx, service string, reported []*donav1.Page, now time.Tim
 	if err != nil {
 		return err
 	}
+	record.Pages = slices.DeleteFunc(record.Pages, func(p *statev1.RememberedPage) bool {
+		return now.Sub(time.Unix(p.ReportedUnix, 0)) > lifetime
+	})
 	for _, p := range reported {
-		next := &donav1.Page{Url: p.Url, MediaType: p.MediaType, CorsOrigin: p.CorsOrigin, Visits: p.Visits}
+		next := &donav1.Page{Url: p.Url, MediaType: p.MediaType, CorsOrigin: p.CorsOrigin, Visits: p.Visits, Addresses: p.Addresses}
 		if at := slices.IndexFunc(record.Pages, func(old *statev1.RememberedPage) bool { return old.GetPage().GetUrl() == p.Url }); at >= 0 {
 			old := record.Pages[at]
-			next.Visits += uint64(math.Round(weight(old, now)))
+			next.Visits += decayed(old.Page.Visits, old, now)
+			next.Addresses = max(next.Addresses, decayed(old.Page.Addresses, old, now)) // they may be the same ones
 			next.MediaType = cmp.Or(next.MediaType, old.Page.MediaType)
 			next.CorsOrigin = cmp.Or(next.CorsOrigin, old.Page.CorsOrigin)
 			record.Pages = slices.Delete(record.Pages, at, at+1)
@@ -78,18 +86,27 @@ func valid(p *donav1.Page) bool {
 	}
 	mediaType, _, _ := mime.ParseMediaType(p.MediaType)
 	validHeaders := mediaType == p.MediaType && len(mediaType) <= maxMediaType && safepath.CheckSite(p.CorsOrigin) == nil
-	return validHeaders && safepath.Safe(u.Path, nil) && p.Visits <= limits.CountPerItem
+	validPath := safepath.Safe(u.Path, nil) && !classify.IsHidden(u.Path)
+	return validHeaders && validPath && p.Visits <= limits.CountPerItem
 }
 
-// weight is the number of visits, of which older ones count less.
-func weight(p *statev1.RememberedPage, now time.Time) float64 {
+// decayed reduces a count of a page by its age. It rounds, so that a new page does not displace an
+// equal one that is a moment older.
+func decayed[T uint32 | uint64](count T, p *statev1.RememberedPage, now time.Time) T {
 	age := max(now.Sub(time.Unix(p.ReportedUnix, 0)), 0)
-	return float64(p.GetPage().GetVisits()) * math.Exp2(-float64(age)/float64(halfLife))
+	return T(math.Round(float64(count) * math.Exp2(-float64(age)/float64(halfLife))))
 }
 
-// rank puts the most visited page of every route first, then the second, and so on.
+// rank puts the most widely used page of every route first, then the second, and so on. Addresses
+// count before visits, of which one client can make any number.
 func rank(all []*statev1.RememberedPage, now time.Time) []*statev1.RememberedPage {
-	slices.SortStableFunc(all, func(a, b *statev1.RememberedPage) int { return cmp.Compare(weight(b, now), weight(a, now)) })
+	addresses := func(p *statev1.RememberedPage) uint32 {
+		return max(1, decayed(cmp.Or(p.GetPage().GetAddresses(), assumedAddresses), p, now))
+	}
+	visits := func(p *statev1.RememberedPage) uint64 { return decayed(p.GetPage().GetVisits(), p, now) }
+	slices.SortStableFunc(all, func(a, b *statev1.RememberedPage) int {
+		return cmp.Or(cmp.Compare(addresses(b), addresses(a)), cmp.Compare(visits(b), visits(a)))
+	})
 	var tiers [maxOfRoute][]*statev1.RememberedPage
 	seen := map[string]int{}
 	for _, p := range all {
@@ -108,29 +125,46 @@ func rank(all []*statev1.RememberedPage, now time.Time) []*statev1.RememberedPag
 }
 
 // List returns the pages that a rollout lists, the site's first page and the remembered ones,
-// without those that it excludes.
+// without those that it excludes. A page with a name that the site need not serve gets the main one.
 func List(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (pages []*donav1.Page, err error) {
 	record, err := load(tx, service)
 	var remembered []*donav1.Page
 	for _, p := range record.Pages {
-		remembered = append(remembered, p.GetPage())
+		if valid(p.GetPage()) { // an older host accepted more
+			remembered = append(remembered, p.Page)
+		}
 	}
-	site := siteOf(record.SiteUrl, remembered)
+	seen := originsOf(remembered)
+	site := seen.firstPage(record.SiteUrl)
+	required := seen.aliases(site, record.SiteUrl != "")
 	var named []*donav1.Page
 	for _, text := range slices.Concat(spec.GetRehearsePaths(), []string{site.String()}) {
 		u, err := safepath.ParseURL(text)
 		if err != nil {
 			continue
 		}
-		page := &donav1.Page{Url: site.ResolveReference(u).String()}
+		u = site.ResolveReference(u)
+		required = append(required, rootOf(u))
+		page := &donav1.Page{Url: u.String()}
 		if at := indexOf(remembered, page.Url); at >= 0 {
 			page = remembered[at]
 		}
+		page.Listed = true
 		named = append(named, page)
 	}
 	for _, p := range slices.Concat(named, remembered) {
 		u, err := safepath.ParseURL(p.GetUrl())
-		if err == nil && indexOf(pages, p.Url) < 0 && !safepath.Excluded(u.Path, spec.GetRehearseExclude()) {
+		if err != nil || safepath.Excluded(u.Path, spec.GetRehearseExclude()) {
+			continue
+		}
+		if !slices.Contains(required, rootOf(u)) {
+			u.Scheme, u.Host = site.Scheme, site.Host
+			p = &donav1.Page{Url: u.String(), MediaType: p.MediaType, Visits: p.Visits, Addresses: p.Addresses}
+			if indexOf(remembered, p.Url) >= 0 {
+				continue
+			}
+		}
+		if indexOf(pages, p.Url) < 0 {
 			pages = append(pages, p)
 		}
 	}
@@ -139,25 +173,4 @@ func List(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (pa
 
 func indexOf(pages []*donav1.Page, pageURL string) int {
 	return slices.IndexFunc(pages, func(p *donav1.Page) bool { return p.GetUrl() == pageURL })
-}
-
-// siteOf returns the URL of the site's first page. A registered URL takes precedence, because any
-// visitor can send another Host header. Without any, it is only a path.
-func siteOf(registered string, remembered []*donav1.Page) *url.URL {
-	if u, err := safepath.ParseURL(registered); err == nil {
-		return u
-	}
-	site, visits := &url.URL{Path: "/"}, map[string]uint64{}
-	for _, p := range remembered {
-		u, err := safepath.ParseURL(p.GetUrl())
-		if err != nil {
-			continue
-		}
-		root := &url.URL{Scheme: u.Scheme, Host: u.Host, Path: "/"}
-		visits[root.String()] += p.Visits
-		if visits[root.String()] > visits[site.String()] {
-			site = root
-		}
-	}
-	return site
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 const site = "https://example.com"
@@ -82,5 +83,68 @@ func TestListIsBoundedAndPrefersDifferentRoutes(t *testing.T) {
 	got := listAfter(t, nil, edits...)
 	if len(got) != 1+maxPages || slices.Contains(got, site+"/orders/1") {
 		t.Errorf("got %d pages: %q", len(got), got)
+	}
+}
+
+// stored writes pages as any release may have, without validation.
+func stored(registered string, pages ...*donav1.Page) func(store.Tx) error {
+	record := &statev1.RememberedPages{SiteUrl: registered}
+	for _, p := range pages {
+		record.Pages = append(record.Pages, &statev1.RememberedPage{Page: p, ReportedUnix: today.Unix()})
+	}
+	return func(tx store.Tx) error { return store.Save(tx, Key("web"), record) }
+}
+
+func seen(url string, visits uint64, addresses uint32) *donav1.Page {
+	return &donav1.Page{Url: url, Visits: visits, Addresses: addresses}
+}
+
+func TestNamesThatAReleaseMustServe(t *testing.T) {
+	const a, b, ip = "http://a/", "http://b/", "http://192.0.2.7/"
+	for name, c := range map[string]struct {
+		record       func(store.Tx) error
+		listed, want []string
+	}{
+		"scanners use the IP address": {stored("", seen(ip, 90, 8), seen(a, 9, 2)), nil, []string{a}},
+		"beside a registered name":    {stored(a, seen(ip, 90, 8), seen(b, 9, 2)), nil, []string{a}},
+		"a busy stranger":             {stored("", seen(b+"x", 900, 1), seen(a, 9, 2)), nil, []string{a, a + "x"}},
+		"one user":                    {stored("", seen(ip, 1, 1), seen(a, 1, 1)), nil, []string{a}},
+		"one user and a stranger":     {stored("", seen(b, 1, 1), seen(a, 4, 1)), nil, []string{a}},
+		"a site without a name":       {stored("", seen(b, 1, 1), seen(ip, 9, 3)), nil, []string{ip}},
+		"two names":                   {stored("", seen(a, 90, 8), seen(b, 2, 2)), nil, []string{a, b}},
+		"two names and one address":   {stored("", seen(a, 9, 1), seen(b+"x", 2, 1)), nil, []string{a, b + "x"}},
+		"one of two is registered":    {stored(a, seen(a, 90, 8), seen(b, 20, 4)), nil, []string{a, b}},
+		"the other is listed":         {stored(a, seen(b+"x", 2, 1)), []string{b}, []string{b, a, b + "x"}},
+		"no counts of addresses": {stored("", seen(a+".env", 9, 0), seen(a+"x", 5, 0), seen(b+"y", 2, 0), seen("http://c/", 1, 0), seen(ip, 1, 0)),
+			nil, []string{a, a + "x", b + "y"}},
+	} {
+		if got := listAfter(t, &donav1.StartRolloutRequest{RehearsePaths: c.listed}, c.record); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestAddressesOutrankVisits(t *testing.T) {
+	report := func(tx store.Tx) error {
+		restarted := seen(site+"/cart", 2, 1)
+		return Remember(tx, "web", []*donav1.Page{seen(site+"/invented", 900, 1), seen(site+"/cart", 3, 3), restarted}, today)
+	}
+	got := listAfter(t, nil, visit(site+"/expired", 1000, today.Add(-lifetime-time.Hour)), visit(site+"/uncounted", 2, today), report)
+	if want := []string{site + "/", site + "/cart", site + "/uncounted", site + "/invented"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestListedPagesAreMarked(t *testing.T) {
+	var listed []bool
+	listAfter(t, nil, visit(site+"/a", 2, today), visit(site+"/b", 2, today), func(tx store.Tx) error {
+		list, err := List(tx, "web", &donav1.StartRolloutRequest{RehearsePaths: []string{"/a", "/.hidden"}})
+		for _, p := range list {
+			listed = append(listed, p.Listed)
+		}
+		return err
+	})
+	if want := []bool{true, true, true, false}; !slices.Equal(listed, want) {
+		t.Errorf("got %v, want %v", listed, want)
 	}
 }

@@ -4,6 +4,7 @@ package visits
 
 import (
 	"hash/maphash"
+	"slices"
 	"sync"
 	"time"
 )
@@ -13,8 +14,12 @@ const (
 	generationSize = 2048
 	// The counts of an entry are halved at maxHistory, so that they follow a change.
 	maxHistory = 32
-	// reportEvery is the shortest time between two reports of one key.
-	reportEvery = 10 * time.Minute
+	// maxAddresses is how many client addresses of a key are counted.
+	maxAddresses = 8
+	// A key is reported after reportEvery. It is reported sooner when it gains an address, and while
+	// its first earlySuccesses double, so that the hosts can rank a new page.
+	reportEvery    = 10 * time.Minute
+	earlySuccesses = 16
 )
 
 var seed = maphash.MakeSeed()
@@ -46,6 +51,15 @@ type entry struct {
 	successes, others uint8
 	unreported        uint32 // successes
 	reported          int64  // Unix seconds
+
+	addresses                       [maxAddresses]uint32 // with a success
+	addressCount, reportedAddresses uint8
+	reportedSuccesses               uint8 // up to earlySuccesses
+}
+
+func (e entry) due(now time.Time) bool {
+	doubled := e.reportedSuccesses < earlySuccesses && e.unreported >= uint32(e.reportedSuccesses)
+	return doubled || e.addressCount > e.reportedAddresses || now.Sub(time.Unix(e.reported, 0)).Abs() >= reportEvery
 }
 
 func (e entry) works() bool { return e.shared && e.successes > e.others }
@@ -93,13 +107,13 @@ func (t *Table) Add(key string, client Client, success, redirect bool) {
 }
 
 // AddPublic records a success of a key that requires no second client.
-func (t *Table) AddPublic(key string) {
+func (t *Table) AddPublic(key string, client Client) {
 	hash := maphash.String(seed, key)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.get(hash)
+	e.addSuccess(client)
 	e.shared, e.successes = true, 1
-	e.unreported++
 	t.put(hash, e)
 }
 
@@ -111,6 +125,17 @@ func (e *entry) addSuccess(client Client) {
 	e.succeeded = true
 	e.successes++
 	e.unreported++
+	if e.addressCount < maxAddresses && !slices.Contains(e.addresses[:e.addressCount], client.address) {
+		e.addresses[e.addressCount] = client.address
+		e.addressCount++
+	}
+}
+
+// Addresses returns for how many client addresses a key has succeeded, up to a limit.
+func (t *Table) Addresses(key string) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return int(t.get(maphash.String(seed, key)).addressCount)
 }
 
 // Works reports whether a key has succeeded for two clients, and usually does.
@@ -120,15 +145,16 @@ func (t *Table) Works(key string) bool {
 	return t.get(maphash.String(seed, key)).works()
 }
 
-// Report passes the successes of a key to report, if the key works and is due. If report returns
+// Report passes the counts of a key to report, if the key works and is due. If report returns
 // false, the key stays due.
-func (t *Table) Report(key string, now time.Time, report func(successes uint32) bool) {
+func (t *Table) Report(key string, now time.Time, report func(successes, addresses uint32) bool) {
 	hash := maphash.String(seed, key)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.get(hash)
-	due := now.Sub(time.Unix(e.reported, 0)).Abs() >= reportEvery
-	if e.works() && due && report(e.unreported) {
+	if e.works() && e.due(now) && report(e.unreported, uint32(e.addressCount)) {
+		e.reportedSuccesses = uint8(min(uint32(e.reportedSuccesses)+e.unreported, earlySuccesses))
+		e.reportedAddresses = e.addressCount
 		e.unreported, e.reported = 0, now.Unix()
 		t.put(hash, e)
 	}

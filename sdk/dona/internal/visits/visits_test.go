@@ -1,6 +1,7 @@
 package visits
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -39,17 +40,18 @@ func TestKeyThatUsuallyRedirects(t *testing.T) {
 
 func TestReportsAreSpaced(t *testing.T) {
 	var table Table
-	var reported []uint32
+	var reported [][2]uint32
 	start := time.Unix(1e9, 0)
-	for minute := range 13 {
-		table.Add("/", NewClient("", strconv.Itoa(minute)), true, false)
-		table.Report("/", start.Add(time.Duration(minute)*time.Minute), func(successes uint32) bool {
-			reported = append(reported, successes)
+	for minute := range 37 {
+		table.Add("/", NewClient("", strconv.Itoa(minute%2+minute/36*2)), true, false)
+		table.Report("/", start.Add(time.Duration(minute)*time.Minute), func(successes, addresses uint32) bool {
+			reported = append(reported, [2]uint32{successes, addresses})
 			return minute > 1
 		})
 	}
-	if len(reported) != 3 || reported[1] != 3 || reported[2] != 10 {
-		t.Errorf("got %v, want a rejected report of 2 visits, and then 3 and 10", reported)
+	// The first is rejected. The visits then double, ten minutes pass, and an address is new.
+	if want := [][2]uint32{{2, 2}, {3, 2}, {3, 2}, {6, 2}, {10, 2}, {10, 2}, {5, 3}}; !slices.Equal(reported, want) {
+		t.Errorf("got the visits and addresses %v, want %v", reported, want)
 	}
 }
 
