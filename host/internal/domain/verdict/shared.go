@@ -76,7 +76,7 @@ func (in *Input) sharedFault(c Check) (Check, bool) {
 }
 
 // sharedOutage reports whether most of the latest calls failed on stable, and the canary did no
-// better. It needs no samples and no earlier calls.
+// better. It needs no samples. Abandoned calls count only if the variant [Hangs].
 func (t Traffic) sharedOutage() bool {
 	stable, _ := t.StableRecent.latest(2 * latestCalls)
 	canary, _ := t.CanaryRecent.latest(latestCalls)
@@ -105,6 +105,11 @@ func (f fault) fixedByCanary() bool {
 	muchBetter := mostly(f.stable) && f.canary.Value() < f.stable.Value()/2
 	proven := f.canary.Total >= TrialCalls && tally.Rates{Canary: f.stable, Stable: f.canary}.Worse(0, passZ)
 	return proven && (free || muchBetter)
+}
+
+// relievedByCanary reports whether the canary does clearly better, as when stable is overloaded.
+func (f fault) relievedByCanary() bool {
+	return tally.Rates{Canary: f.stable, Stable: f.canary}.Worse(sharedMargin, stoppedZ)
 }
 
 func nounOf(symptom string) string {
@@ -168,6 +173,8 @@ func (in *Input) findSharedFault() (fault, bool) {
 		increase := max(sharedMargin, p.usual)
 		if in.confirmations(f) > 0 {
 			increase /= 2
+		} else if f.relievedByCanary() {
+			f.testable = false
 		}
 		if f.fixedByCanary() || !p.present(stable[max(0, len(stable)-endedCalls):]) || !p.exceeds(stable, p.usual+increase) {
 			continue
@@ -242,20 +249,43 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 	return in.Pause, ""
 }
 
+// pausedSince returns stable's calls since a Unix second, while the canary had no share.
+func (in *Input) pausedSince(second int64) Observations {
+	return in.Traffic.StableCalls.where(func(call *statev1.Observation) bool { return !call.Compared && call.Second >= second })
+}
+
+// growsInPause returns the tested symptom or Failure, if the active pause has made it clearly more
+// common. It returns None otherwise.
+func (in *Input) growsInPause(tested classify.Symptom, before Observations) (classify.Symptom, tally.Rate) {
+	began := in.Pause.GetChangedUnix()
+	all, settled := in.pausedSince(began), in.pausedSince(began+settleSeconds)
+	for _, s := range []classify.Symptom{tested, classify.Failure} {
+		p, _ := in.sharedProbe(s) // its usual rate is not required
+		rates := tally.Rates{Canary: p.rate(all), Stable: p.rate(before)}
+		lasts := len(settled) >= TrialCalls && p.exceeds(settled, rates.Stable.Value()+sharedMargin)
+		if lasts && rates.Worse(sharedMargin/3, stoppedZ) {
+			return s, rates.Canary
+		}
+	}
+	return classify.None, tally.Rate{}
+}
+
 // endPause records the result of an active pause and explains it. It returns "" if the pause continues.
 func (in *Input) endPause(pause *statev1.CanaryPause) string {
 	began, noun := pause.ChangedUnix, nounOf(pause.Symptom)
-	at := slices.IndexFunc(sharedSymptoms, func(s classify.Symptom) bool { return s.String() == pause.Symptom })
-	p, watched := in.sharedProbe(sharedSymptoms[max(at, 0)])
+	p, watched := in.sharedProbe(classify.ParseSymptom(pause.Symptom))
 	before, _ := in.Traffic.StableCalls.where(func(call *statev1.Observation) bool { return call.Compared && call.Second <= began }).latest(persistentCalls, persistentSeconds)
-	during, enough := in.Traffic.StableCalls.where(func(call *statev1.Observation) bool {
-		return !call.Compared && call.Second >= began+settleSeconds
-	}).latest(pauseCalls, pauseSeconds)
+	during, enough := in.pausedSince(began+settleSeconds).latest(pauseCalls, pauseSeconds)
+	grown, grownRate := in.growsInPause(p.symptom, before)
 	rates := tally.Rates{Canary: p.rate(before), Stable: p.rate(during)}
 	overdue := in.Traffic.Second-began > maxPauseSeconds || in.Traffic.Second < began
 	cancelled := !watched || in.Fleet.StableDown
 	switch {
 	case cancelled:
+	case grown != classify.None: // stable requires the canary's capacity, so any other pause would do harm too
+		pause.Confirmations = 0
+		pause.Count = maxPauses
+		return fmt.Sprintf("the %s rose to %s requests without %s, so it gets its share again", nounOf(grown.String()), grownRate, in.Plan.Canary)
 	case !enough && !overdue:
 		return ""
 	case len(during) < suspectCalls: // the site is too quiet for another pause to help
