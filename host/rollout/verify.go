@@ -93,7 +93,7 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 	if err := cmp.Or(err, weightsErr, stableErr, canaryErr); err != nil {
 		return nil, err
 	}
-	stable := verdict.OutcomesAfter(stableWindow, s.record.GetVerifyAfterUnix())
+	stable := verdict.FailuresAfter(stableWindow, s.record.GetVerifyAfterUnix(), s.record.GetUsual())
 	justServed := verdict.OutcomesAfter(stableWindow, max(s.record.GetVerifyAfterUnix(), s.now.Add(-stillServing).Unix())).Serving(1)
 	// A later rollout's canary takes over by itself while stable has no endpoint.
 	takenOver := current.state.Phase.Live() && current.evidence.Endpoints > 0

@@ -30,6 +30,7 @@ type diagnosis struct {
 	service string
 	status  *donav1.StatusReply
 	history *statev1.VariantHistory
+	states  map[string]variantState
 }
 
 // Explain describes what a service's callers experience, given the rest of its status.
@@ -37,11 +38,16 @@ func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.
 	service := status.Config.Service
 	log, logErr := load(tx, service)
 	history, historyErr := plane.VariantHistory(tx, service)
+	var called []string
+	for _, v := range status.Stats {
+		called = append(called, v.Variant)
+	}
+	states, statesErr := loadStates(tx, service, called)
 	weights, weightsVersion, err := plane.Weights(tx, service)
-	if err := cmp.Or(logErr, historyErr, err); err != nil {
+	if err := cmp.Or(logErr, historyErr, statesErr, err); err != nil {
 		return nil, err
 	}
-	d := diagnosis{&donav1.ServiceHealth{Callers: log.Callers, Errors: log.Errors}, service, status, history}
+	d := diagnosis{&donav1.ServiceHealth{Callers: log.Callers, Errors: log.Errors}, service, status, history, states}
 	if bad(log.Outage) >= minFailures {
 		d.Outage = log.Outage
 	}
@@ -74,9 +80,10 @@ func (d diagnosis) addCause(format string, args ...any) {
 }
 
 func (d diagnosis) summarize() {
-	var requests, failed, abandoned uint64
+	var requests, failed, abandoned, failedOrHung uint64
 	for _, v := range d.status.Stats {
 		requests, failed, abandoned = requests+v.Requests+v.Abandoned, failed+v.Errors, abandoned+v.Abandoned
+		failedOrHung += d.failures(v)
 	}
 	switch o := d.Outage; {
 	case o != nil:
@@ -84,7 +91,7 @@ func (d diagnosis) summarize() {
 	case requests == 0:
 		d.Summary = "no request was reported in the last minute"
 	default:
-		d.Failing = failsOften(failed+abandoned, requests) && slices.ContainsFunc(d.Errors, d.current)
+		d.Failing = failsOften(failedOrHung, requests) && slices.ContainsFunc(d.Errors, d.current)
 		if d.Summary = fmt.Sprintf("%d of %d requests failed in the last minute", failed, requests); abandoned > 0 {
 			d.Summary += fmt.Sprintf(", and callers gave up on %d", abandoned)
 		}
@@ -159,7 +166,7 @@ func (d diagnosis) whyUnavailable(variant string, instances []*statev1.EndpointS
 
 func (d diagnosis) explainFailures(variant string) {
 	if d.Outage.GetFailed() == 0 && !slices.ContainsFunc(d.status.Stats, func(v *donav1.VariantStats) bool {
-		return v.Variant == variant && failsOften(v.Errors+v.Abandoned, v.Requests+v.Abandoned)
+		return v.Variant == variant && failsOften(d.failures(v), v.Requests+v.Abandoned)
 	}) {
 		return
 	}

@@ -23,7 +23,7 @@ const (
 	flushInterval = 2 * time.Second
 	quietInterval = 30 * time.Second // between writes for a service without news
 	servicesPerTx = 16
-	// hungAfter is the wait after which a call that its caller gave up on counts as failed.
+	// hungAfter is the wait after which a call that its caller gave up on may count as failed.
 	hungAfter = time.Second
 	// currentFor is the age up to which a call describes the present. Older ones were buffered.
 	currentFor = time.Minute
@@ -115,7 +115,7 @@ func (t *Tracker) Observe(r Report) {
 		}
 		if count := uint64(max(call.Count, 1)); call.LatencyUs >= uint64(hungAfter.Microseconds()) && !r.Ignored {
 			counts.Requests, counts.Failed = counts.Requests+count, counts.Failed+count
-			addError(&n.CallerLog, &donav1.EndpointError{EndpointId: call.EndpointId, Variant: call.Variant, Code: "no response", Unix: now})
+			addError(&n.CallerLog, &donav1.EndpointError{EndpointId: call.EndpointId, Variant: call.Variant, Code: noResponse, Unix: now})
 		}
 	}
 	if r.ID != "" {
@@ -198,7 +198,15 @@ func (t *Tracker) write(tx store.Tx, service string, news *statev1.CallerLog) er
 	if err := cmp.Or(existsErr, err); err != nil || !exists {
 		return err
 	}
+	hadAlarm := log.Outage.GetAlarm()
 	merge(log, news)
+	usual, err := onlyUsualCancellations(tx, service, log)
+	if err != nil {
+		return err
+	}
+	if usual && !hadAlarm {
+		log.Outage = nil
+	}
 	return save(tx, service, log)
 }
 

@@ -33,19 +33,18 @@ func Usual(tx store.ReadTx, service, variant string) (*statev1.Histogram, error)
 	for _, b := range w.GetBuckets() {
 		usual = tally.Sum(usual, evenlyWeighted(b.GetCalls()))
 	}
-	usual.Abandoned = nil
 	return usual, err
 }
 
-// evenlyWeighted scales the symptoms of one second to the same total as those of any other. A
-// scanner's burst then weighs as little in what is usual as it does in the observations.
+// evenlyWeighted scales the symptoms and latencies of one second to the same total as those of any
+// other. A burst then weighs as little in what is usual as it does in the observations.
 func evenlyWeighted(second *statev1.Histogram) *statev1.Histogram {
-	const weight = 1000
 	h := tally.Sum(second)
-	if total := tally.Total(h.Symptoms); total > 0 {
-		h.Sampled = h.Sampled * weight / total
-		for i, n := range h.Symptoms {
-			h.Symptoms[i] = n * weight / total
+	h.Sampled = h.Sampled * verdict.SecondWeight / max(1, tally.Total(h.Symptoms))
+	for _, counts := range [][]uint64{h.Symptoms, h.Counts} {
+		total := max(1, tally.Total(counts))
+		for i, n := range counts {
+			counts[i] = n * verdict.SecondWeight / total
 		}
 	}
 	return h
@@ -68,10 +67,22 @@ func (b *Batch) countSymptom(h *statev1.Histogram, call *donav1.CallOutcome) {
 	if b.Abandoned || call.GetLoadReport() {
 		return
 	}
-	tally.AddSymptom(h, verdict.StoredSymptom(b.statuses.symptom(call)), countOf(call))
+	symptom := b.statuses.symptom(call)
+	// A missing file is excused only while variants share the traffic. It must be usual afterwards.
+	if symptom == classify.None && call.GetSample().GetForeignAsset() {
+		symptom = classify.NotFound
+	}
+	tally.AddSymptom(h, storedSymptom(symptom, call.GetSample()), countOf(call))
 	if call.GetSample() != nil {
 		h.Sampled++
 	}
+}
+
+func storedSymptom(s classify.Symptom, sample *donav1.CallSample) uint32 {
+	if s == classify.NotFound && sample.GetMissing() {
+		return verdict.StoredIndexPage
+	}
+	return verdict.StoredSymptom(s)
 }
 
 // observe keeps a few of the sampled calls in each second.
@@ -82,7 +93,7 @@ func (b *Batch) observe(w *statev1.Window, calls []*donav1.CallOutcome) {
 		if sample := call.GetSample(); sample != nil && !b.Abandoned {
 			o := &statev1.Observation{
 				Second: now, Client: cmp.Or(sample.GetSource(), sample.GetVisitor(), sample.GetClient()),
-				Route: verdict.RouteHash(sample.GetRoute()), Symptom: verdict.StoredSymptom(b.statuses.symptom(call)),
+				Route: classify.Hash(sample.GetRoute()), Symptom: storedSymptom(b.statuses.symptom(call), sample),
 				LatencyMs: uint32(min(call.GetLatencyUs()/1000, math.MaxUint32)), Compared: sample.GetBasisPoints() > 0 && !sample.GetTrial(),
 			}
 			sampled = append(sampled, o)

@@ -39,8 +39,9 @@ func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		return verdict.Sample{Canary: tally.SumAfter(canaryWindow, after), Stable: tally.SumAfter(stableWindow, after)}
 	}
 	t.Last3, t.Last10, t.Last60 = last(3), last(10), last(WindowSeconds)
-	t.CanaryRecent = verdict.OutcomesAfter(canaryWindow, wall.Unix()-WindowSeconds)
-	t.StableRecent = verdict.OutcomesAfter(stableWindow, wall.Unix()-WindowSeconds)
+	usual := cmp.Or(r.GetUsual(), stableWindow.GetEarlier())
+	t.CanaryRecent = verdict.FailuresAfter(canaryWindow, wall.Unix()-WindowSeconds, usual)
+	t.StableRecent = verdict.FailuresAfter(stableWindow, wall.Unix()-WindowSeconds, usual)
 	t.Second = wall.Unix()
 	t.CanaryCalls, t.StableCalls = canaryWindow.Observations, stableWindow.Observations
 	t.WorkingRoutes = slices.Concat(canaryWindow.WorkingRoutes, stableWindow.WorkingRoutes)

@@ -16,6 +16,8 @@ const (
 	mostRate = 0.5
 	// Up to servingRate, a variant can take traffic back.
 	servingRate = 0.2
+	// No higher rate counts as usual, however long it has lasted.
+	maxUsualRate = 0.8
 
 	// latestCalls is how many calls show a level. Twice as many show a rate.
 	latestCalls = 10
@@ -25,16 +27,23 @@ const (
 
 func mostly(r tally.Rate) bool { return r.Value() > mostRate }
 
+// farAbove is twice a usual rate, or halfway from there to all calls.
+func farAbove(usual float64) float64 { return min(2*usual, (1+usual)/2) }
+
 // Outcomes holds a variant's failed or abandoned calls per second, newest first.
 type Outcomes []tally.Rate
 
 // OutcomesAfter returns the part of a window that is later than a Unix second.
-func OutcomesAfter(w *statev1.Window, second int64) (o Outcomes) {
+func OutcomesAfter(w *statev1.Window, second int64) Outcomes {
+	return measureAfter(w, second, tally.Unanswered)
+}
+
+func measureAfter(w *statev1.Window, second int64, of measure) (o Outcomes) {
 	for _, b := range slices.Backward(w.GetBuckets()) {
 		if b.GetSecond() <= second {
 			break
 		}
-		o = append(o, tally.Unanswered(b.GetCalls()))
+		o = append(o, of(b.GetCalls()))
 	}
 	return o
 }

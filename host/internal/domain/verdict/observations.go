@@ -1,7 +1,6 @@
 package verdict
 
 import (
-	"hash/fnv"
 	"slices"
 	"strings"
 	"time"
@@ -25,15 +24,13 @@ const (
 	noticeable = 100 * time.Millisecond
 )
 
-// RouteHash identifies a route in an Observation. It is 0 for a call without a route.
-func RouteHash(route string) uint32 {
-	if route == "" {
-		return 0
-	}
-	h := fnv.New32a()
-	_, _ = h.Write([]byte(route)) // never fails
-	return max(1, h.Sum32())
-}
+const (
+	// SecondWeight is the total of one second's symptoms, and of its latencies, in what is usual.
+	SecondWeight = 1000
+	// StoredIndexPage is the stored symptom of an HTML page in place of a script. It is kept apart
+	// from other not-found responses, because only a sample shows it.
+	StoredIndexPage = uint32(classify.None) + 1
+)
 
 // StoredSymptom converts a symptom for a window, in which 0 is a normal response.
 func StoredSymptom(s classify.Symptom) uint32 {
@@ -78,6 +75,8 @@ type probe struct {
 	median   time.Duration // for the symptom Slow
 	accepted []uint32      // routes on which it is deliberate
 	only     []uint32      // if not empty, the routes on which it counts
+
+	indexPages bool // StoredIndexPage counts too
 }
 
 // newProbe returns false if the symptom is accepted, or if its usual rate is unknown.
@@ -85,7 +84,7 @@ func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (
 	p.symptom = s
 	for _, difference := range accepted {
 		if route, found := strings.CutPrefix(difference, s.String()+":"); found {
-			p.accepted = append(p.accepted, RouteHash(route))
+			p.accepted = append(p.accepted, classify.RouteHash(route))
 		}
 	}
 	rate := tally.Rate{Bad: tally.SymptomCount(usual, StoredSymptom(s)), Total: tally.Total(usual.GetSymptoms())}
@@ -94,7 +93,7 @@ func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (
 		rate.Total = usual.GetSampled()
 	case classify.Slow:
 		p.median = max(tally.Latency(usual, 50), noticeable)
-		rate = tally.Rate{Total: tally.Timed(usual)}
+		rate = tally.Rate{Total: tally.Total(usual.GetCounts())}
 		for i, n := range usual.GetCounts() {
 			if comparison.IsSlow(time.Duration(tally.BucketLow(i+1))*time.Microsecond, p.median) {
 				rate.Bad += n
@@ -105,8 +104,18 @@ func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (
 	return p, usual.GetRequests() >= minUsualCalls && rate.Total > 0 && !slices.Contains(accepted, s.String())
 }
 
+// withIndexPages extends a probe of not-found responses. The usual calls must have been sampled,
+// which those before a rollout are not.
+func (p probe) withIndexPages(usual *statev1.Histogram) probe {
+	if p.symptom == classify.NotFound && usual.GetSampled() > 0 {
+		p.indexPages = true
+		p.usual += tally.Rate{Bad: tally.SymptomCount(usual, StoredIndexPage), Total: usual.GetSampled()}.Value()
+	}
+	return p
+}
+
 func (p probe) affects(call *statev1.Observation) bool {
-	has := call.Symptom == StoredSymptom(p.symptom)
+	has := call.Symptom == StoredSymptom(p.symptom) || p.indexPages && call.Symptom == StoredIndexPage
 	if p.symptom == classify.Slow {
 		has = call.Symptom == 0 && comparison.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
 	}

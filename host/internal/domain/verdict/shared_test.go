@@ -12,7 +12,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-var workingRoute, otherRoute = RouteHash("GET /"), RouteHash("GET /wp-login.php")
+var workingRoute, otherRoute = classify.Hash("GET /"), classify.Hash("GET /wp-login.php")
 
 // usualWith returns 1,000 sampled calls, of which the given percentage has a symptom.
 func usualWith(s classify.Symptom, percent uint64) *statev1.Histogram {
@@ -45,11 +45,16 @@ func oneScanner(call *statev1.Observation) {
 	}
 }
 
-func denied(call *statev1.Observation) {
-	if call.Symptom != 0 {
-		call.Symptom = StoredSymptom(classify.Denied)
+// showing replaces the not-found responses with a stored symptom.
+func showing(symptom uint32) func(*statev1.Observation) {
+	return func(call *statev1.Observation) {
+		if call.Symptom != 0 {
+			call.Symptom = symptom
+		}
 	}
 }
+
+var denied = showing(StoredSymptom(classify.Denied))
 
 func oneAddress(call *statev1.Observation)     { call.Client = 99 }
 func onWorkingRoute(call *statev1.Observation) { call.Route = workingRoute }
@@ -124,12 +129,15 @@ func TestEndOfAPause(t *testing.T) {
 		confirmations uint32
 		unrelated     int
 	}{
-		"too early":       {10, observe(10, 0, 0, withoutCanary), "", 1, 0},
-		"it stopped":      {30, observe(30, 0, 0, withoutCanary), "fell to 0 of 40", 2, 0},
-		"it continued":    {30, observe(30, 0, 30, withoutCanary), "continued without v2", 0, 1},
-		"no traffic yet":  {200, nil, "", 1, 0},
-		"no traffic":      {301, nil, "is unknown", 0, 0},
-		"the clock steps": {-60, nil, "is unknown", 0, 0},
+		"too early":                {10, observe(10, 0, 0, withoutCanary), "", 1, 0},
+		"it stopped":               {30, observe(30, 0, 0, withoutCanary), "fell to 0 of 40", 2, 0},
+		"it continued":             {30, observe(30, 0, 30, withoutCanary), "continued without v2", 0, 1},
+		"it grew":                  {9, observe(9, 0, 80, withoutCanary), "not-found responses rose to", 0, 0},
+		"stable is overloaded":     {9, observe(9, 0, 60, withoutCanary, onWorkingRoute, showing(StoredSymptom(classify.Failure))), "failures rose to", 0, 0},
+		"links are still followed": {9, slices.Concat(observe(9, 4, 100, withoutCanary), observe(4, 0, 0, withoutCanary)), "", 1, 0},
+		"no traffic yet":           {200, nil, "", 1, 0},
+		"no traffic":               {301, nil, "is unknown", 0, 0},
+		"the clock steps":          {-60, nil, "is unknown", 0, 0},
 	} {
 		in := healthy(t, comparison.Gate, "")
 		in.observeSharedFault(30)
@@ -159,6 +167,10 @@ func TestASymptomThatDoesNotReturnIsForgotten(t *testing.T) {
 
 func TestNewSymptomAfterThePromotion(t *testing.T) {
 	rare := usualWith(classify.NotFound, 2)
+	indexPages := observe(30, 0, 70, onWorkingRoute, showing(StoredIndexPage))
+	busy := usualWith(classify.NotFound, 0)
+	busy.Sampled = 100
+	tally.AddSymptom(busy, StoredIndexPage, 70)
 	taking := func(ms uint32) func(*statev1.Observation) {
 		return func(call *statev1.Observation) { call.LatencyMs = ms }
 	}
@@ -176,6 +188,8 @@ func TestNewSymptomAfterThePromotion(t *testing.T) {
 		"a scanner of real pages": {calls: observe(30, 0, 60, onWorkingRoute, oneScanner), usual: rare},
 		"it was usual":            {calls: observe(30, 0, 100, onWorkingRoute), usual: usualWith(classify.NotFound, 40)},
 		"it was accepted":         {calls: observe(30, 0, 100, onWorkingRoute), usual: rare, accepted: []string{"not-found"}},
+		"scripts are now HTML":    {calls: indexPages, usual: rare, want: "not-found"},
+		"as in the few samples":   {calls: indexPages, usual: busy},
 		"nothing is usual":        {calls: observe(30, 0, 100, onWorkingRoute)},
 		"three seconds":           {calls: observe(30, 0, 0, taking(3000)), usual: rare, want: "slow responses"},
 		"a busy machine":          {calls: observe(30, 0, 0, taking(200)), usual: rare},

@@ -25,11 +25,11 @@ func (p Plan) FailureLimit(counts *statev1.StepCounts, accepted bool) float64 {
 	if usual.Total < minBaseline {
 		return mostRate
 	}
-	base, limit := min(usual.Value(), 0.8), minFailureLimit
+	base, limit := min(usual.Value(), maxUsualRate), minFailureLimit
 	if !p.noErrorLimit {
 		limit = max(limit, float64(LimitOf(p.Spec).BasisPoints())/units.FullShare)
 	}
-	return min(max(limit, min(2*base, (1+base)/2)), BrokenRate)
+	return min(max(limit, farAbove(base)), BrokenRate)
 }
 
 // FailsAsSuccessor reports whether a variant fails in a standby's place. limit is the result of
@@ -59,7 +59,9 @@ func NewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string, 
 		return was
 	}
 	for s := classify.NotFound; s < classify.None; s++ {
-		if p, known := newProbe(s, usual, accepted); known && p.widespread(latest, w.GetWorkingRoutes()) {
+		p, known := newProbe(s, usual, accepted)
+		p = p.withIndexPages(usual)
+		if known && p.widespread(latest, w.GetWorkingRoutes()) {
 			return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(s.String()), p.rate(latest), 100*p.usual))
 		}
 	}
