@@ -45,12 +45,12 @@ func Query(rawQuery string) (hash uint32) {
 // PrivateRoute names a route whose path must not be stored. No result of Route contains "#".
 func PrivateRoute(method string, hash uint32) string { return fmt.Sprintf("%s /#%08x", method, hash) }
 
-// Method returns the HTTP method of a route. That of a gRPC method or a declared route is POST.
+// Method returns the HTTP method of a route. For a gRPC method or a declared route, it is CALL.
 func Method(route string) string {
 	if method, _, found := strings.Cut(route, " /"); found {
 		return method
 	}
-	return "POST"
+	return "CALL"
 }
 
 const querySeparator = "?#"

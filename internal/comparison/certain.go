@@ -73,10 +73,11 @@ func serverErrorConcern(c *donav1.Comparison, f *donav1.FailedRoute) Concern {
 	own, probability := ownFailures(f), chance(f, meanRate(c.GetAll().GetStable(), classify.Failure))
 	lasted := f.GetLastUnixMs()-f.GetFirstUnixMs() >= lastingTime.Milliseconds()
 	notAnOutage := f.GetInterleaved() || lasted || f.GetRegressedClients() > 1
+	notChance := own >= provingFailures && probability <= maxChance
 	switch {
 	case stableFailsAlike(c, f):
 		return NoConcern
-	case own >= provingFailures && probability <= maxChance && notTheClients(f) && notAnOutage:
+	case notChance && notTheClients(f) && notAnOutage:
 		return Proven
 	case f.GetFailures() >= provingFailures:
 		return Likely

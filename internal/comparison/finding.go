@@ -157,10 +157,8 @@ func normalResponses(c *donav1.Cohort, accepted []string) (normal, of float64) {
 }
 
 func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom) finding {
-	if find(t.GetCanary(), s) == nil || s == classify.Slow && !muchSlower(t) || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
-		return finding{}
-	}
-	if onlyBlocked(c, t, s) {
+	absent := find(t.GetCanary(), s) == nil || s == classify.Slow && !muchSlower(t)
+	if absent || onlyBlocked(c, t, s) || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
 		return finding{}
 	}
 	periods := controlled(t)
@@ -174,12 +172,14 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom
 	case c.GetRecent():
 		required = recentEvidence
 	case c.GetUnidentified():
-		if margin = unidentifiedMargin; s != classify.Failure {
+		margin = unidentifiedMargin
+		if s != classify.Failure {
 			periods = slices.DeleteFunc(periods, func(p *donav1.ComparedPeriod) bool { return p.GetBasisPoints() < minUnidentifiedShare })
 		}
 	}
 	canary, baseline := rates(periods, s)
-	if !matters(canary, baseline, margin) || t == c.GetUnidentified() && s != classify.Failure && canary < nearlyAll {
+	perhapsOneClient := t == c.GetUnidentified() && s != classify.Failure && canary < nearlyAll
+	if !matters(canary, baseline, margin) || perhapsOneClient {
 		return finding{}
 	}
 	f := finding{traffic: t, symptom: s, evidence: clientEvidence(periods, s) - math.Log(required)}
@@ -187,7 +187,8 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom
 	suspect := affectsMostClients(periods, s) && requestEvidence(periods, s) >= math.Log(suspectFraction*required)
 	affected := find(t.GetCanary(), s)
 	// A canary that has just started may be slow and have a few errors.
-	coldStart := c.GetCold() && (s == classify.Slow || s == classify.Failure && canary-baseline < margins[s].part)
+	fewFailures := s == classify.Failure && canary-baseline < margins[s].part
+	coldStart := c.GetCold() && (s == classify.Slow || fewFailures)
 	switch {
 	case coldStart && (suspect || f.evidence >= 0):
 		f.concern = Likely
@@ -282,5 +283,6 @@ func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic,
 		return true
 	}
 	periods := []*donav1.ComparedPeriod{{Canary: p.GetCanary(), Stable: earlier.GetStable()}}
-	return (s == classify.Failure || s == classify.Slow && !p.GetCold()) && requestEvidence(periods, s) >= math.Log(serviceEvidence)
+	causedByLoad := s == classify.Failure || s == classify.Slow && !p.GetCold()
+	return causedByLoad && requestEvidence(periods, s) >= math.Log(serviceEvidence)
 }

@@ -43,6 +43,7 @@ type entry struct {
 	rank         uint32
 	unixMS       int64
 	cold         bool // the canary may still be starting
+	optional     bool // the canary does not have to serve it
 }
 
 func (e entry) page() uint32 { return combine(e.route, e.query) }
@@ -64,6 +65,9 @@ func (r Recorder) addToLedger(call Call, now time.Time) {
 		Call: call, route: classify.Hash(call.Route), column: columnOf(call.Symptom, call.Sample.GetRedirect() == classify.ToLocalhost),
 		rank: uint32(requestsOf(r.All.Counts)), unixMS: now.UnixMilli(), cold: now.Sub(time.UnixMilli(r.FirstCanaryUnixMs)) < coldTime,
 	}
+	// A scanner or a scraper must not decide what a release has to serve.
+	fromStranger := call.Sample.GetAnonymousRead() || classify.IsHidden(call.Route)
+	e.optional = fromStranger && e.column != colFailed || r.accepts(call, call.page())
 	write := isWrite(classify.Method(call.Route))
 	if write && e.column == colRedirected && call.Sample.GetRedirect() == classify.WithinSite {
 		e.column = colServed // the usual response to a form
@@ -124,11 +128,9 @@ func (l ledger) add(e entry) {
 	case e.column == colRedirected:
 		row[colFlags] |= flagCanaryRedirected
 	}
-	// A scanner or a scraper must not decide what a release has to serve.
-	optional := e.column != colFailed && (e.Sample.GetAnonymousRead() || classify.IsHidden(e.Route))
 	if row.has(flagCanaryServed) {
 		l.Suspects = slices.DeleteFunc(l.Suspects, e.isPageOf)
-	} else if !optional {
+	} else if !e.optional {
 		l.addFailure(e, e.Sample.GetWorkedForClient() && !redirected)
 	}
 }

@@ -92,10 +92,8 @@ func (r Recorder) Add(calls []Call, now time.Time) {
 
 func (r Recorder) addSampled(call Call, now time.Time) {
 	moved := r.excusesRedirect(call)
-	if !r.accepts(call, call.page()) {
-		r.addToLedger(call, now)
-	}
-	probesHiddenFile := call.Sample.GetAnonymousRead() && classify.IsHidden(call.Route)
+	r.addToLedger(call, now)
+	probesHiddenFile := call.Sample.GetAnonymousRead() && classify.IsHidden(call.Route) && call.Symptom != classify.Failure
 	if probesHiddenFile || r.excludes(call) {
 		return
 	}
@@ -194,7 +192,8 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 	total := side(counts, call.Canary)
 	for _, cohort := range []*donav1.Cohort{total, side(counts.Periods[period], call.Canary)} {
 		h := history{requests: 1}
-		if cohort.Requests += call.Count; call.Symptom != classify.None {
+		cohort.Requests += call.Count
+		if call.Symptom != classify.None {
 			findOrAdd(cohort, call.Symptom).Requests += call.Count
 			h.symptoms[call.Symptom] = 1
 		}

@@ -193,7 +193,8 @@ func (in *Input) TimeToPromotion() time.Duration {
 	measuring := p.comparisonDecides() && a.Requests > 0 && !in.FirstStepStarted.IsZero()
 	// Nothing tells when a suspicion will be settled, or when a first visitor will arrive.
 	suspects := a.Concern >= comparison.Likely || in.gathersEvidence() && in.investigates()
-	if !measuring || suspects || in.canaryUntried() || in.hasSharedFault() {
+	openEnded := suspects || in.canaryUntried()
+	if !measuring || openEnded || in.hasSharedFault() {
 		return 0
 	}
 	// How long the canary takes, in the evidence step, to get n more of something.
