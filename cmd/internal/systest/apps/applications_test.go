@@ -2,15 +2,18 @@
 
 package apps
 
-// An application is released from its old to its new version: once correctly, and once with each
-// mistake.
+// An application is released from its old to its new version: once unchanged, and once with each
+// mistake and each healthy change.
 //
 // Its scripts run in bash, in a directory of the version that starts as a copy of testdata/NAME.
 // The programs of the version's packages and of the tools are on PATH, and these variables are set:
 //
 //	PACKAGE    the directory of the version's packages
 //	TOOLS      the directory of the tools
+//	TESTDATA   the directory testdata
+//	PASSWORD   the password of all users
 //	VARIANT    v1 or v2
+//	CHANGE     the name of the version's change, if any
 //	PORT       the port to listen on
 //	DATA       a directory that the versions share
 //	SITE       the site's public URL, whose host name is SITE_HOST
@@ -20,27 +23,36 @@ type application struct {
 	tools    string   // likewise, for programs that both versions or the visitors use
 	env      []string // for all scripts of a version
 
-	build   string // runs before each version starts
-	prepare string // runs once, after the build of the old version
-	serve   string
-	seed    client // stores the site's content through the old version
-	visit   client // what each visitor does
+	build    string // runs before each version starts
+	database string // runs beside the versions, and listens on $DATA/db.sock
+	prepare  string // runs once, after the build of the old version
+	serve    string
+	seed     client // stores the site's content through the old version
+	visit    client // what each visitor does
 
-	mistakes []mistake
+	mistakes []change // the visit, or else the usage, must fail with each of these
+	healthy  []change
 }
 
-// A mistake changes the deployment of the new version. The application's visit must fail with it.
-type mistake struct {
-	name  string
-	env   string // a variable for the application's scripts
-	after string // a script that runs after the build
+// A change alters the deployment of the new version.
+type change struct {
+	name    string
+	env     string // a variable for the application's scripts
+	after   string // a script that runs after the build
+	usage   *usage // replaces the application's visits
+	atNight bool   // the site has no visitors during the release
 
-	// If this is set, either verdict is accepted.
+	// If this is set, either verdict is accepted. A wrong one is shown as a miss.
 	excuse string
 }
 
-// notPublic is the reason why a rehearsal cannot find a mistake.
-const notPublic = "not public"
+// These are the reasons why a rehearsal gives the wrong result.
+const (
+	notPublic    = "not public"
+	needsLinks   = "requires following links"
+	needsContent = "requires comparing content"
+	needsBrowser = "requires a browser"
+)
 
 const hexoPlugins = "hexo-generator-index@3.0.0 hexo-renderer-ejs@2.0.0 hexo-renderer-stylus@3.0.1 hexo-theme-landscape@1.0.0"
 
@@ -55,7 +67,7 @@ var django = application{
 for n in '1234': User.objects.create_superuser('user' + n, password='` + password + `')"`,
 	serve: `exec gunicorn --threads 4 --access-logfile access.log --bind 127.0.0.1:$PORT 'django.core.wsgi:get_wsgi_application()'`,
 	visit: open("/", "#login-form"),
-	mistakes: []mistake{
+	mistakes: []change{
 		{name: "no-static-files", after: `rm -r static`},
 		{name: "no-static-manifest", env: "STORAGE=ManifestStaticFilesStorage", after: `rm static/staticfiles.json`},
 		{name: "wrong-allowed-hosts", env: "ALLOWED_HOST=staging.example.com"},
@@ -64,6 +76,11 @@ for n in '1234': User.objects.create_superuser('user' + n, password='` + passwor
 
 var applications = []application{
 	django,
+	wordpress,
+	wordpressWithQueries(),
+	dokuwiki,
+	nextjs,
+	sveltekit,
 	{
 		name:  "gitea",
 		old:   "conda gitea=1.25.4",
@@ -82,7 +99,7 @@ var applications = []application{
 			open("/team/tools", "#readme"),
 			command(`git clone $SITE/team/tools.git && test -f tools/README.md`),
 		),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "wrong-repository-root", env: "REPOSITORIES=repositories"},
 			{name: "wrong-root-url", env: "SUBPATH=/git"},
 			{name: "installer-page", env: "INSTALLED=false"},
@@ -94,7 +111,7 @@ var applications = []application{
 		new:   "npm json-server@0.17.4",
 		serve: `exec json-server db.json --host 127.0.0.1 --port $PORT $FLAGS`,
 		visit: all(call("/products", ""), call("/products/1", ""), call("/orders", `{"product": 1}`)),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "no-cors", env: "FLAGS=--noCors"},
 			{name: "empty-database", after: `cp empty.json db.json`},
 			{name: "read-only", env: "FLAGS=--read-only", excuse: notPublic},
@@ -106,7 +123,7 @@ var applications = []application{
 		new:   "npm node-red@4.0.9",
 		serve: `exec node-red --userDir $PWD --port $PORT -D uiHost=127.0.0.1 -D editorTheme.tours=false $FLAGS flows.json`,
 		visit: all(open("/sensors", "#sensors"), open("/", ".red-ui-flow-node")),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "no-flows", after: `rm flows.json`},
 			{name: "wrong-admin-root", env: "FLAGS=-D httpAdminRoot=/admin"},
 		},
@@ -122,7 +139,7 @@ var applications = []application{
 			command(`promtool query instant $SITE up | grep self`),
 			call("/api/v1/label/job/values", ""),
 		),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "wrong-route-prefix", env: "FLAGS=--web.route-prefix=/prometheus"},
 			{name: "no-scrape-jobs", after: `echo 'scrape_configs: []' >prometheus.yml`},
 			{name: "wrong-cors-origin", env: "FLAGS=--web.cors.origin=https://staging.example.com"},
@@ -137,7 +154,7 @@ var applications = []application{
 			./configure >nginx.conf`,
 		serve: `exec nginx -p $PWD -c nginx.conf -e stderr`,
 		visit: open("/", ".opblock"),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "no-specification", after: `rm public/openapi.json`},
 			{name: "no-media-types", env: "TYPES="},
 			{name: "directory-listing", env: "ROOT=."},
@@ -152,7 +169,7 @@ var applications = []application{
 		seed: command(`echo '{"name": "part", "version": "1.0.0"}' >package.json
 			npm publish --registry $SITE --${SITE#http:}/:_authToken=none`),
 		visit: command(`npm install --registry $SITE --prefix . part`),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "wrong-url-prefix", env: "URL_PREFIX=/npm/"},
 			{name: "empty-storage", env: "STORAGE=./storage"},
 			{name: "login-required", env: "ACCESS=authenticated"},
@@ -166,7 +183,7 @@ var applications = []application{
 		build: `VITE_VERSION=$VARIANT vite build --base ${BASE:-/}`,
 		serve: `exec serve --single ${ROOT:-dist} --no-clipboard --listen tcp://127.0.0.1:$PORT`,
 		visit: open("/", "#app h1"),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "no-assets", after: `rm -r dist/assets`},
 			{name: "wrong-base", env: "BASE=/shop/"},
 			{name: "source-directory", env: "ROOT=."},
@@ -181,7 +198,7 @@ var applications = []application{
 			./configure >Caddyfile`,
 		serve: `exec caddy run`,
 		visit: open("/", "h1#handbook"),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "no-content", after: `rm public/README.md`},
 			{name: "wrong-domain", env: "DOMAIN=staging.example.com"},
 			{name: "no-library", after: `rm -r public/lib`},
@@ -198,7 +215,7 @@ var applications = []application{
 			hexo generate`,
 		serve: `exec serve public --no-clipboard --listen tcp://127.0.0.1:$PORT`,
 		visit: all(open("/", ".article-title"), open("/opening/", ".article-title")),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "missing-theme", env: "THEME=next"},
 			{name: "no-style-renderer", env: "OMIT=hexo-renderer-stylus"},
 			{name: "no-template-renderer", env: "OMIT=hexo-renderer-ejs"},
@@ -211,7 +228,7 @@ var applications = []application{
 		serve: `exec jupyter-notebook --no-browser --ip 127.0.0.1 --port $PORT --notebook-dir ${ROOT:-notebooks} \
 			--ServerApp.local_hostnames ${DOMAIN:-$SITE_HOST} --IdentityProvider.token="$TOKEN"`,
 		visit: open("/", `.jp-DirListing-item[title*="sales.ipynb"]`),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "token-required", env: "TOKEN=" + password},
 			{name: "wrong-host-name", env: "DOMAIN=staging.example.com"},
 			{name: "empty-directory", after: `rm notebooks/*`},
@@ -223,7 +240,7 @@ var applications = []application{
 		new:   "npm tiddlywiki@5.3.6",
 		serve: `exec tiddlywiki ${WIKI:-wiki} --listen host=127.0.0.1 port=$PORT $FLAGS`,
 		visit: open("/", `.tc-tiddler-exists[data-tiddler-title="Welcome"]`),
-		mistakes: []mistake{
+		mistakes: []change{
 			{name: "wrong-directory", env: "WIKI=."},
 			{name: "wrong-path-prefix", env: "FLAGS=path-prefix=/wiki"},
 			{name: "login-required", env: "FLAGS=username=team password=" + password},

@@ -79,15 +79,15 @@ func TestReleases(t *testing.T) {
 	var results table
 	var running sync.WaitGroup
 	starting := make(chan struct{}, maxStarting)
-	start := func(app application, name string, test func(*site) result) {
+	start := func(app application, m change, test func(*site) result) {
 		starting <- struct{}{}
 		started := sync.OnceFunc(func() { <-starting })
 		running.Go(func() {
 			defer started()
-			t.Run(app.name+"/"+name, func(t *testing.T) {
+			t.Run(app.name+"/"+m.name, func(t *testing.T) {
 				row := result{verdict: "none", reason: "the test failed before a verdict"}
-				defer func() { results.add(app.name, name, row, t.Failed()) }()
-				s := startSite(t, cluster, browser, app, name)
+				defer func() { results.add(app.name, m.name, row, t.Failed()) }()
+				s := startSite(t, cluster, browser, app, m)
 				started()
 				row = test(s)
 			})
@@ -95,15 +95,17 @@ func TestReleases(t *testing.T) {
 	}
 
 	// The slowest start first.
-	start(django, "empty-database", releaseBehindLogin)
+	start(django, change{name: "empty-database"}, releaseBehindLogin)
 	for _, app := range applications {
-		start(app, "healthy", releaseHealthy)
+		for _, m := range append([]change{{name: "healthy"}}, app.healthy...) {
+			start(app, m, m.releaseHealthy)
+		}
 	}
 	for _, excused := range []bool{true, false} {
 		for _, app := range applications {
 			for _, m := range app.mistakes {
 				if (m.excuse != "") == excused {
-					start(app, m.name, m.release)
+					start(app, m, m.releaseBroken)
 				}
 			}
 		}
@@ -121,11 +123,29 @@ func (s *site) visitInTurn(n int, elapsed time.Duration) (time.Duration, error) 
 	return quietInterval, err
 }
 
-func releaseHealthy(s *site) result {
-	r := s.release(mistake{}, s.visitInTurn)
-	if r.verdict != promoted {
+func (m change) traffic(s *site) traffic {
+	if m.usage != nil {
+		return m.usage.traffic(s.visitors)
+	}
+	return s.visitInTurn
+}
+
+func (m change) releaseHealthy(s *site) result {
+	r := s.release(m, m.traffic(s))
+	r.excuse = m.excuse
+	r.missed = r.verdict != promoted
+	if r.verdict == rolledBack && m.excuse != "" {
+		if err := s.visitDirectly(m); err != nil {
+			s.t.Errorf("the case is invalid: a visit to the healthy version fails: %v", err)
+		}
+		return r
+	}
+	if r.missed {
 		s.t.Errorf("a healthy upgrade was not promoted: %s: %s", r.verdict, r.reason)
 		return r
+	}
+	if m.usage != nil {
+		m.usage.confirmRejections(s)
 	}
 	if err := s.app.visit(s.newVisitor(s.proxy)); err != nil {
 		s.t.Errorf("the promoted version does not work: %v", err)
@@ -133,15 +153,20 @@ func releaseHealthy(s *site) result {
 	return r
 }
 
-func (m mistake) release(s *site) result {
-	r := s.release(m, s.visitInTurn)
-	r.harmed = s.canaryRequests()
+func (m change) releaseBroken(s *site) result {
+	r := s.release(m, m.traffic(s))
+	r.harmed = s.canaryRequests(0)
+	r.missed = r.verdict != rolledBack
 	r.excuse = m.excuse
 	switch {
 	case m.excuse != "" && r.verdict == promoted:
 	case r.verdict != rolledBack:
 		s.t.Errorf("the mistake was not rolled back: %s: %s", r.verdict, r.reason)
 	case m.excuse != "":
+	case m.usage != nil:
+		if limit := m.usage.maxFailures; limit > 0 && r.failedVisits > limit {
+			s.t.Errorf("%d actions failed before the rollback, want at most %d", r.failedVisits, limit)
+		}
 	case r.harmed > 0:
 		s.t.Errorf("%d requests reached the broken version", r.harmed)
 	case r.elapsed > rollbackLimit:
@@ -151,14 +176,23 @@ func (m mistake) release(s *site) result {
 	return r
 }
 
-// confirmBroken checks the case itself: without Dodona, a visit to the broken version must fail.
-func (s *site) confirmBroken(m mistake) {
+// visitDirectly starts the changed version without Dodona, and uses it.
+func (s *site) visitDirectly(m change) error {
 	s.stopVersions()
 	v := s.build("control", s.app.new, m)
 	s.Start(s.name+"-control", v.env, "bash", v.script(s.app.serve)...)
 	v.awaitListener(s.t)
 	time.Sleep(startupTime)
-	err := s.app.visit(s.newVisitor(v.address))
+	direct := s.newVisitor(v.address)
+	if m.usage != nil {
+		return m.usage.begin([]*visitor{direct})
+	}
+	return s.app.visit(direct)
+}
+
+// confirmBroken checks the case itself: without Dodona, a visit to the broken version must fail.
+func (s *site) confirmBroken(m change) {
+	err := s.visitDirectly(m)
 	if err == nil {
 		s.t.Error("the case is invalid: a visit to the broken version works")
 		return

@@ -72,6 +72,11 @@ func logIn(path, selector, user string) client {
 	return inBrowser(path, browserStep{Action: "logIn", Selector: selector, User: user, Password: password})
 }
 
+// submit sends a page's form in Chromium, once the page shows an element.
+func submit(path, selector string) client {
+	return inBrowser(path, browserStep{Action: "submit", Selector: selector})
+}
+
 // call fetches JSON in Chromium from a page of another origin. With a body, it is a POST.
 func call(path, body string) client {
 	return inBrowser(path, browserStep{Action: "call", Body: body})

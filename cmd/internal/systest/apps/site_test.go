@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -42,12 +43,14 @@ type site struct {
 	tools    string // the directory of the application's tools, if any
 	versions []*systest.Process
 	visitors []*visitor
-	clients  int // the number of client addresses in use
+	clients  int      // the number of client addresses in use
+	typist   *visitor // the user who mistypes a password
+	typos    int      // the wrong passwords that v2 has rejected
 }
 
-// startSite serves the application's old version, which two visitors then use.
-func startSite(t *testing.T, cluster *systest.Cluster, browser string, app application, release string) *site {
-	s := &site{Cluster: *cluster, t: t, app: app, name: app.name + "-" + release, host: app.name + ".test", browser: browser}
+// startSite serves the application's old version, which two visitors or the change's users then use.
+func startSite(t *testing.T, cluster *systest.Cluster, browser string, app application, m change) *site {
+	s := &site{Cluster: *cluster, t: t, app: app, name: app.name + "-" + m.name, host: app.name + ".test", browser: browser}
 	s.System = cluster.For(t)
 	s.proxy = s.Address()
 	s.identity = s.Enroll(s.name, "svc/"+s.name)
@@ -58,11 +61,19 @@ func startSite(t *testing.T, cluster *systest.Cluster, browser string, app appli
 	s.Start(s.name+"-proxy", nil, s.Program("dona"), "proxy", "--host", s.Hosts[0].GRPC, "--identity", s.Enroll(s.name+"-proxy", "svc/edge"),
 		"--listen", s.proxy, "--service", s.name, "--sticky", "--no-via", "--access-log", s.Path(s.name, "access.log"))
 
-	first := s.build("v1", app.old, mistake{})
+	first := s.build("v1", app.old, change{})
+	if app.database != "" {
+		s.Start(s.name+"-database", first.env, "bash", first.script(app.database)...)
+		s.runScript(first, `until [ -S $DATA/db.sock ]; do sleep 0.2; done`)
+	}
 	s.runScript(first, app.prepare)
 	s.run(first)
 	s.MustDona("rollout watch --variant v1 --max-wait 3m", s.name)
-	for range visitorCount {
+	count := visitorCount
+	if m.usage != nil {
+		count = len(m.usage.users)
+	}
+	for range count {
 		s.visitors = append(s.visitors, s.newVisitor(s.proxy))
 	}
 	systest.Eventually(t, s.visitors[0].reachSite)
@@ -70,6 +81,10 @@ func startSite(t *testing.T, cluster *systest.Cluster, browser string, app appli
 		systest.Must(t, app.seed(s.visitors[0]))
 	}
 	systest.Eventually(t, func() error { return app.visit(s.visitors[0]) })
+	if m.usage != nil {
+		systest.Must(t, m.usage.begin(s.visitors))
+		return s
+	}
 	systest.Must(t, app.visit(s.visitors[1]))
 	return s
 }
@@ -88,16 +103,21 @@ func programDirs(directory string) string {
 	return directory + "/bin:" + directory + "/node_modules/.bin:"
 }
 
-func (s *site) build(variant, packages string, m mistake) version {
+func (s *site) build(variant, packages string, m change) version {
 	v := version{variant: variant, directory: s.Path(s.name, variant), address: s.Address()}
 	installed := install(s.t, packages)
 	_, port, err := net.SplitHostPort(v.address)
+	systest.Must(s.t, err)
+	testdata, err := filepath.Abs("testdata")
 	systest.Must(s.t, err)
 	v.env = slices.Concat(s.app.env, []string{
 		"PATH=" + programDirs(installed) + programDirs(s.tools) + os.Getenv("PATH"),
 		"HOME=" + v.directory,
 		"PACKAGE=" + installed,
 		"TOOLS=" + s.tools,
+		"TESTDATA=" + testdata,
+		"PASSWORD=" + password,
+		"CHANGE=" + m.name,
 		"VARIANT=" + variant,
 		"PORT=" + port,
 		"DATA=" + s.Path(s.name, "data"),
@@ -159,7 +179,7 @@ type traffic func(n int, elapsed time.Duration) (time.Duration, error)
 
 // release starts the new version, and sends traffic until the rollout has a verdict. The clock
 // starts when the new version listens.
-func (s *site) release(m mistake, visit traffic) (r result) {
+func (s *site) release(m change, visit traffic) (r result) {
 	next := s.build("v2", s.app.new, m)
 	time.Sleep(reportTime)
 	s.run(next)
@@ -174,6 +194,9 @@ func (s *site) release(m mistake, visit traffic) (r result) {
 		ended <- time.Since(start)
 	}()
 
+	if m.atNight {
+		r.elapsed = <-ended
+	}
 	for r.elapsed == 0 {
 		began := time.Now()
 		interval, err := visit(r.visits, began.Sub(start))
@@ -191,21 +214,29 @@ func (s *site) release(m mistake, visit traffic) (r result) {
 	s.t.Log("\n" + watch.Output())
 	detail := &donav1.RolloutDetail{}
 	report := s.MustDona("rollout report --json --variant v2", s.name)
+	s.Write(filepath.Join(s.name, "report.json"), string(report))
 	systest.Must(s.t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(report, detail))
 	r.verdict = strings.TrimPrefix(detail.GetStatus().GetState().String(), "STATE_")
 	r.reason, _, _ = strings.Cut(detail.GetStatus().GetReason(), "; if that is intended")
 	return r
 }
 
-// canaryRequests counts the visitors' requests to v2 in the proxy's access log.
-func (s *site) canaryRequests() int {
+// canaryRequests counts the visitors' requests to v2 in the proxy's access log. A status other than 0
+// selects the responses to count.
+func (s *site) canaryRequests(status int) int {
 	log, err := os.ReadFile(s.Path(s.name, "access.log"))
 	systest.Must(s.t, err)
 	variants := map[string]int{}
 	for line := range bytes.Lines(log) {
-		var entry struct{ Variant string }
+		var entry struct {
+			Variant string
+			Status  int
+		}
 		systest.Must(s.t, json.Unmarshal(line, &entry))
-		variants[entry.Variant]++
+		selected := status == 0 || entry.Status == status
+		if selected || entry.Variant == "v1" {
+			variants[entry.Variant]++
+		}
 	}
 	if variants["v1"] == 0 {
 		s.t.Error("the access log does not show the requests to v1")

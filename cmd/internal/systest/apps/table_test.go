@@ -18,7 +18,8 @@ type result struct {
 	elapsed              time.Duration
 	harmed               int // visitors' requests that reached a broken version
 	visits, failedVisits int
-	excuse               string // why the rehearsal cannot find the mistake
+	excuse               string // why the verdict may be wrong
+	missed               bool   // the verdict is wrong
 }
 
 // A table collects the results of concurrent releases.
@@ -32,6 +33,9 @@ func (t *table) add(app, release string, r result, failed bool) {
 		release += " (" + r.excuse + ")"
 	}
 	test := "ok"
+	if r.missed {
+		test = "known miss"
+	}
 	if failed {
 		test = "FAIL"
 	}

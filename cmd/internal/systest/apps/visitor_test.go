@@ -10,6 +10,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
@@ -25,17 +26,23 @@ const otherOrigin = "frontend.test"
 // host name and gives them a source address of their own. npm, git and promtool keep no cookies,
 // so nothing else distinguishes their users.
 type visitor struct {
-	site   *site
-	target string // the address of the site
-	proxy  string // the URL of the forward proxy
-	dialer net.Dialer
+	site    *site
+	target  string // the address of the site
+	proxy   string // the URL of the forward proxy
+	dialer  net.Dialer
+	number  int         // from 1, in order of arrival
+	session http.Client // for the clients that need no browser
+	version string      // the variant that sent the session's last response, if the application reports it
 }
 
 func (s *site) newVisitor(target string) *visitor {
 	s.clients++
-	v := &visitor{site: s, target: target}
+	v := &visitor{site: s, target: target, number: s.clients}
 	v.dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(s.clients))}
 	transport := &http.Transport{DialContext: v.dial, DisableCompression: true}
+	jar, err := cookiejar.New(nil)
+	systest.Must(s.t, err)
+	v.session = http.Client{Transport: transport, Jar: jar, Timeout: systest.Patience}
 	forward := &httputil.ReverseProxy{
 		Rewrite:   func(*httputil.ProxyRequest) {},
 		Transport: transport,

@@ -44,6 +44,13 @@ async function logIn(page, { url, selector, user, password }) {
   await page.waitForSelector(selector);
 }
 
+async function submit(page, step) {
+  await open(page, step);
+  const posted = page.waitForResponse((response) => response.request().method() === "POST");
+  const [response] = await Promise.all([posted, page.click("form button")]);
+  if (response.status() >= 400) throw new Error(`status ${response.status()}`);
+}
+
 // call sends a request from a page of another origin, and requires JSON that is not empty.
 async function call(page, { url, body }) {
   const options = body ? { method: "POST", body, headers: { "Content-Type": "application/json" } } : {};
@@ -63,7 +70,7 @@ async function perform(step) {
   try {
     page.setDefaultTimeout(60_000);
     page.on("dialog", (dialog) => dialog.dismiss().catch(console.error));
-    await { open, logIn, call }[step.action](page, step);
+    await { open, logIn, submit, call }[step.action](page, step);
   } finally {
     await page.close();
   }

@@ -1,0 +1,3 @@
+export default function Login() {
+  return <main><input name="password" type="password" /></main>;
+}

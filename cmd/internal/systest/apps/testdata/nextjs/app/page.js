@@ -1,0 +1,3 @@
+export default function Home() {
+  return <main>Welcome to the bakery.</main>;
+}

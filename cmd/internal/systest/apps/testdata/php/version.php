@@ -1,0 +1,3 @@
+<?php
+// Lets a visitor see which version served a page.
+header('X-Version: ' . getenv('VARIANT'));

@@ -1,0 +1,1 @@
+export const ssr = import.meta.env.VITE_SSR !== "off";

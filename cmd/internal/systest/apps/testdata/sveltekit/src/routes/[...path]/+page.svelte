@@ -1,0 +1,2 @@
+<!-- This route also serves every unknown path. -->
+<h1>Welcome to the bakery</h1>
