@@ -6,6 +6,8 @@ package builtin
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"strings"
 
@@ -114,7 +116,12 @@ func (prometheusAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRe
 func rehearse(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	dialer := reach.Dialer{Policy: reach.Allowing(nil)}
 	transport := rehearsal.NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
-		return dialer.DialUnbounded(ctx, address)
+		conn, err := dialer.DialUnbounded(ctx, address)
+		var denied *reach.Refusal
+		if errors.As(err, &denied) && denied.Class != "" { // its advice is for a probe
+			return nil, fmt.Errorf("%.80q is denied: set plugins.analysis.%s.env.%s to %s in the host's configuration", denied.What, rehearsal.Provider, ProbeAllow, denied.Class)
+		}
+		return conn, err
 	})
 	return rehearsal.Evaluate(ctx, transport, req), nil
 }

@@ -45,7 +45,10 @@ func Class(a netip.Addr) string {
 
 // Refusal says that an address may not be reached. It is not the target's fault: a
 // check that it ends is inconclusive.
-type Refusal struct{ What, Why string }
+type Refusal struct {
+	What, Why string
+	Class     string // that would have to be allowed; empty if no setting helps
+}
 
 func (r *Refusal) Error() string { return fmt.Sprintf("%.80q is denied: %s", r.What, r.Why) }
 
@@ -87,7 +90,7 @@ func (p Policy) CheckTarget(t target.Target) error {
 }
 
 func notAllowed(what, class, kind string) *Refusal {
-	return &Refusal{What: what, Why: fmt.Sprintf("it is a %s %s; allow it in the probe's configuration (\"allow\": [%q]) or in its environment (%s=%s)", class, kind, class, Variable, class)}
+	return &Refusal{What: what, Class: class, Why: fmt.Sprintf("it is a %s %s; allow it in the probe's configuration (\"allow\": [%q]) or in its environment (%s=%s)", class, kind, class, Variable, class)}
 }
 
 // CheckAllow refuses a class that does not exist, in a configuration or in the
