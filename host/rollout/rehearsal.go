@@ -69,7 +69,21 @@ func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav
 		accepted = append(accepted, classify.Slow.String())
 	}
 	in := &pluginv1.Rehearsal{Pages: list, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds}
+	in.SuccessStatuses, in.FailureStatuses = httpStatuses(spec.SuccessStatuses), httpStatuses(spec.FailureStatuses)
 	return in, cmp.Or(listErr, acceptedErr)
+}
+
+// httpStatuses expands entries such as 4xx, and leaves out gRPC codes.
+func httpStatuses(texts []string) (statuses []uint32) {
+	const lowest, highest = 100, 599
+	for _, text := range texts {
+		r, valid := limits.ParseStatus(text)
+		for status := max(r.Low, lowest); valid && status <= min(r.High, highest); status++ {
+			statuses = append(statuses, uint32(status))
+		}
+	}
+	slices.Sort(statuses)
+	return slices.Compact(statuses)
 }
 
 func union(first, second []string) []string {

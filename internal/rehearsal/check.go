@@ -1,6 +1,9 @@
 // Package rehearsal is the analysis plugin that requests the same pages from stable and the canary
-// before any visitor reaches the canary. A difference is a property that stable has every time,
-// and that the canary lacks on every attempt. Values are never compared, and bodies never kept.
+// before any visitor reaches the canary. A difference is a property that stable has, and that an
+// endpoint of the canary lacks on every attempt. Values are never compared, and bodies never kept.
+//
+// A variant turns a page into a view, and firstLoss compares two views. A probe repeats that until
+// its page has an outcome. A run schedules the probes, and then looks for trends in a series.
 package rehearsal
 
 import (
@@ -19,7 +22,7 @@ const (
 	CheckName = "built-in rehearsal"
 
 	// timeLimit bounds a rehearsal, apart from the rollout's warm-up, of which maxWarmup counts.
-	timeLimit = 4 * time.Minute
+	timeLimit = 10 * time.Minute
 	maxWarmup = 20 * time.Minute
 )
 

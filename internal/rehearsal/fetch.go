@@ -3,7 +3,6 @@ package rehearsal
 import (
 	"cmp"
 	"context"
-	"errors"
 	"io"
 	"mime"
 	"net"
@@ -11,11 +10,12 @@ import (
 	"net/http/cookiejar"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 // The limits of one request.
@@ -59,80 +59,78 @@ type dialError struct{ error }
 // A variant sends the requests of one side, one at a time.
 type variant struct {
 	name      string
-	addresses []string
-	exclude   []string
+	endpoints []string
+	settings  *pluginv1.Rehearsal
 	transport http.RoundTripper
+	pacer     pacer
 
-	endpoint string // of the current page and its assets
-	visits   int
-	requests int
-	assets   map[string]assetResult // of this round, by asset.key
+	requests        int
+	wasReached      bool
+	hasServed       bool
+	firstServed     map[string]*page // by endpoint
+	assets          map[assetKey]*assetResult
+	assetsForgotten time.Time
 }
 
-// A response is the result of a request and its redirects.
-type response struct {
-	status    int
-	url       *url.URL // that gave the status
-	mediaType string
-	cors      bool
-	body      []byte
-	truncated bool
-	latency   time.Duration
-
-	err      error
-	loops    bool
-	redirect *url.URL // a target that was not followed
-}
-
-func (r *response) succeeded() bool { return r.err == nil && r.status/100 == 2 }
-
-func (r *response) unreachable() bool { return errors.As(r.err, &dialError{}) }
-
-// nextEndpoint selects the endpoint for a page.
-func (v *variant) nextEndpoint() {
-	v.endpoint = v.addresses[v.visits%len(v.addresses)]
-	v.visits++
-}
-
-// get requests a URL as a new visitor would, and reads up to limit bytes of the body. It follows
-// only safe redirects within the site, and connects only to the variant's endpoint.
-func (v *variant) get(ctx context.Context, target *url.URL, page *donav1.Page, limit int64) (r response) {
+// get waits for its turn, requests a URL as a new visitor would, and reads up to limit bytes of the body.
+func (v *variant) get(ctx context.Context, endpoint string, target *url.URL, page *donav1.Page, limit int64) response {
+	v.pacer.wait(ctx)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	began := time.Now()
-	defer func() { r.latency = time.Since(began) }()
-	jar, _ := cookiejar.New(nil) // cannot fail without options
-	for range maxRedirects + 1 {
-		r.url = target
-		v.requests++
-		resp, err := v.transport.RoundTrip(v.newRequest(ctx, target, page, jar))
-		if err != nil {
-			r.err = cmp.Or(ctx.Err(), err)
-			return r
-		}
-		r.status = resp.StatusCode
-		next := redirectTarget(target, resp)
-		if next == nil {
-			r.read(ctx, resp, limit)
-			return r
-		}
-		_ = resp.Body.Close()
-		if !v.mayFollow(target, next) {
-			r.redirect = next
-			return r
-		}
-		jar.SetCookies(target, resp.Cookies())
-		next.Scheme, next.Host = target.Scheme, target.Host
-		target = next
+	r := response{endpoint: endpoint, requested: target, url: target}
+	if err := v.follow(ctx, &r, page, limit); err != nil {
+		r.err, r.symptom, r.excused = cmp.Or(ctx.Err(), err), classify.Failure, false
 	}
-	r.loops = true
+	r.latency = time.Since(began)
+	v.requests += r.requests
+	if r.unreachable() {
+		return r
+	}
+	v.wasReached, v.hasServed = true, v.hasServed || r.succeeded()
+	v.pacer.record(&r)
+	// A canary that has served nothing is starting, and uses no capacity.
+	if r.throttled() && (v.hasServed || v.pacer.hasVisitors) {
+		v.pacer.throttled = true
+	}
 	return r
 }
 
+// follow completes a response. It follows only safe redirects within the site, and connects only
+// to the response's endpoint.
+func (v *variant) follow(ctx context.Context, r *response, page *donav1.Page, limit int64) error {
+	jar, _ := cookiejar.New(nil) // cannot fail without options
+	for range maxRedirects + 1 {
+		r.requests++
+		resp, err := v.transport.RoundTrip(newRequest(ctx, r.endpoint, r.url, page, jar))
+		if err != nil {
+			return err
+		}
+		r.status = resp.StatusCode
+		r.symptom = classify.ExplicitStatus(r.status, v.settings.SuccessStatuses, v.settings.FailureStatuses)
+		r.excused = slices.Contains(v.settings.SuccessStatuses, uint32(r.status))
+		next := classify.RedirectTarget(r.url, resp)
+		if next == nil || r.symptom == classify.Failure {
+			return r.read(resp, limit)
+		}
+		_ = resp.Body.Close()
+		r.excusedRedirect = r.excusedRedirect || r.excused
+		if !v.mayFollow(r.url, next) {
+			r.redirect = next
+			return nil
+		}
+		jar.SetCookies(r.url, resp.Cookies())
+		next.Scheme, next.Host = r.url.Scheme, r.url.Host
+		r.url = next
+	}
+	r.symptom, r.excused = classify.RedirectLoop, false
+	return nil
+}
+
 // newRequest has the headers that a proxy would forward.
-func (v *variant) newRequest(ctx context.Context, target *url.URL, page *donav1.Page, jar http.CookieJar) *http.Request {
+func newRequest(ctx context.Context, endpoint string, target *url.URL, page *donav1.Page, jar http.CookieJar) *http.Request {
 	direct := *target
-	direct.Scheme, direct.Host = "http", v.endpoint
+	direct.Scheme, direct.Host = "http", endpoint
 	req := &http.Request{Method: http.MethodGet, URL: &direct, Host: target.Host, Header: http.Header{
 		"Accept":            {cmp.Or(page.GetMediaType(), mediaHTML) + ",*/*;q=0.8"},
 		"Origin":            {cmp.Or(page.GetCorsOrigin(), target.Scheme+"://"+target.Host)},
@@ -147,50 +145,18 @@ func (v *variant) newRequest(ctx context.Context, target *url.URL, page *donav1.
 	return req.WithContext(ctx)
 }
 
-func (r *response) read(ctx context.Context, resp *http.Response, limit int64) {
+func (r *response) read(resp *http.Response, limit int64) (err error) {
 	defer func() { _ = resp.Body.Close() }()
+	r.header = resp.Header
 	r.mediaType, _, _ = mime.ParseMediaType(resp.Header.Get("Content-Type"))
-	r.cors = resp.Header.Get("Access-Control-Allow-Origin") != ""
-	if r.status/100 != 2 || r.mediaType == "text/event-stream" {
-		return
-	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
-	if err != nil {
-		r.err = cmp.Or(ctx.Err(), err)
-	}
-	r.body, r.truncated = body, int64(len(body)) == limit
-}
-
-var redirectStatuses = []int{
-	http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect,
-}
-
-func redirectTarget(from *url.URL, resp *http.Response) *url.URL {
-	location := resp.Header.Get("Location")
-	if location == "" || !slices.Contains(redirectStatuses, resp.StatusCode) {
+	if !r.succeeded() || r.mediaType == "text/event-stream" {
 		return nil
 	}
-	next, err := from.Parse(location)
-	if err != nil {
-		return nil
-	}
-	next.User = nil
-	next.Path = cmp.Or(next.Path, "/")
-	return next
+	r.body, err = io.ReadAll(io.LimitReader(resp.Body, limit))
+	r.truncated = int64(len(r.body)) == limit
+	return err
 }
 
-// mayFollow allows a redirect from HTTPS to HTTP, which the site's proxy would redirect back.
 func (v *variant) mayFollow(from, to *url.URL) bool {
-	return !leavesSite(from, to) && safepath.Safe(to.Path, v.exclude) && safepath.SafeQuery(to.RawQuery)
-}
-
-func leavesSite(from, to *url.URL) bool {
-	return !sameHost(from, to) || to.Scheme != from.Scheme && to.Scheme != "http"
-}
-
-func sameHost(a, b *url.URL) bool { return strings.EqualFold(hostOf(a), hostOf(b)) }
-
-// hostOf omits a default port.
-func hostOf(u *url.URL) string {
-	return strings.TrimSuffix(strings.TrimSuffix(u.Host, ":80"), ":443")
+	return !classify.LeavesSite(from, to) && safepath.Safe(to.Path, v.settings.Exclude) && safepath.SafeQuery(to.RawQuery)
 }

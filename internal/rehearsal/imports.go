@@ -21,7 +21,7 @@ var (
 // findImports lists the modules that a module imports before its first other statement. A browser
 // runs none of it unless all of them load. Later text is ignored, because it may be in a string.
 func findImports(base *url.URL, source []byte) (imports []asset, problem string) {
-	for {
+	for len(imports) < maxReferences {
 		match := nextImport.FindSubmatch(source)
 		if match == nil || len(match[2]) > 0 { // attributes allow other media types
 			return imports, ""
@@ -31,9 +31,9 @@ func findImports(base *url.URL, source []byte) (imports []asset, problem string)
 			return nil, fmt.Sprintf("imports %.64q, a package that was not bundled", name)
 		}
 		if target, err := base.Parse(name); err == nil {
-			target.User, target.Fragment = nil, ""
-			imports = append(imports, asset{target, module})
+			imports = append(imports, newAsset(target, module))
 		}
 		source = source[len(match[0]):]
 	}
+	return imports, ""
 }

@@ -5,13 +5,15 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/dodona-project/dodona/internal/classify"
 )
 
 // An outline describes a JSON document without its values.
 type outline struct {
-	kind       string // empty unless the document is valid and complete
-	keys       []string
-	hasItems   bool // it is a list with items, or has one near the top
+	kind       string   // empty unless the document is valid and complete
+	keys       []uint32 // hashes
+	hasItems   bool     // it is a list with items, or has one near the top
 	emptyLists bool
 }
 
@@ -41,7 +43,9 @@ func outlineOf(body []byte) (o outline) {
 	case map[string]any:
 		o.kind = jsonObject
 		keys := slices.Sorted(maps.Keys(v))
-		o.keys = keys[:min(len(keys), maxKeys)]
+		for _, key := range keys[:min(len(keys), maxKeys)] {
+			o.keys = append(o.keys, classify.Hash(key))
+		}
 	default:
 		o.kind = "a single JSON value"
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -29,7 +30,7 @@ const (
 	missing = donav1.Verdict_VERDICT_MISSING
 )
 
-// A site has a handler for each path.
+// A site has a handler for each path, and may have one for "*".
 type site map[string]http.HandlerFunc
 
 func respond(mediaType, body string, headers ...string) http.HandlerFunc {
@@ -81,6 +82,13 @@ type trial struct {
 	stable, canary site
 	input          *pluginv1.Rehearsal
 
+	moreStable, moreCanary []site // further endpoints, from port 81
+	morePages              []string
+	origin                 string // that visitors of the API have sent
+	state                  []byte
+	isGone                 func(address string) bool
+	visit                  func(context.Context) // runs during the rehearsal
+
 	mu       sync.Mutex
 	requests []*http.Request
 	took     time.Duration
@@ -90,25 +98,38 @@ func (tr *trial) run(t *testing.T) (reply *pluginv1.EvaluateReply) {
 	if tr.input == nil {
 		tr.input = &pluginv1.Rehearsal{}
 	}
-	for _, path := range []string{"/", "/about", "/api/items"} {
-		tr.input.Pages = append(tr.input.Pages, &donav1.Page{Url: "https://example.com" + path})
+	for _, path := range append([]string{"/", "/about", "/api/items"}, tr.morePages...) {
+		tr.input.Pages = append(tr.input.Pages, &donav1.Page{Url: "https://example.com" + path, Listed: path == "/", CorsOrigin: tr.origin})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		listeners := map[string]*bufconn.Listener{"v1:80": tr.serve(t, tr.stable), "v2:80": tr.serve(t, tr.canary)}
+		listeners := map[string]*bufconn.Listener{}
+		start := func(name string, first site, more []site) (addresses []string) {
+			for i, s := range append([]site{first}, more...) {
+				addresses = append(addresses, fmt.Sprint(name, ":", 80+i))
+				listeners[addresses[i]] = tr.serve(t, s)
+			}
+			return addresses
+		}
 		transport := NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
 			listener, known := listeners[address]
 			if !known {
 				t.Errorf("connected to %s", address)
 			}
-			if listener == nil {
+			if listener == nil || tr.isGone != nil && tr.isGone(address) {
 				return nil, errors.New("no route to host")
 			}
 			return listener.DialContext(ctx)
 		})
+		ctx, stop := context.WithCancel(t.Context())
+		if tr.visit != nil {
+			go tr.visit(ctx)
+		}
 		began := time.Now()
 		reply = Evaluate(t.Context(), transport, &pluginv1.EvaluateRequest{
-			StableVariant: "v1", CanaryVariant: "v2", StableAddresses: []string{"v1:80"}, CanaryAddresses: []string{"v2:80"}, Rehearsal: tr.input,
+			StableVariant: "v1", CanaryVariant: "v2", Rehearsal: tr.input, State: tr.state,
+			StableAddresses: start("v1", tr.stable, tr.moreStable), CanaryAddresses: start("v2", tr.canary, tr.moreCanary),
 		})
+		stop()
 		tr.took = time.Since(began)
 		time.Sleep(time.Minute) // for the handlers
 	})
@@ -126,6 +147,8 @@ func (tr *trial) serve(t *testing.T, s site) *bufconn.Listener {
 		tr.mu.Unlock()
 		if handler := s[r.URL.Path]; handler != nil {
 			handler(w, r)
+		} else if catchAll := s["*"]; catchAll != nil {
+			catchAll(w, r)
 		} else {
 			http.NotFound(w, r)
 		}
@@ -144,25 +167,33 @@ func expect(t *testing.T, reply *pluginv1.EvaluateReply, verdict donav1.Verdict,
 }
 
 // everywhere wraps each handler of a working site.
-func everywhere(wrap func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc)) site {
-	s := shop(nil)
+func everywhere(wrap middleware) site {
+	return shop(nil).with(wrap)
+}
+
+type middleware = func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc)
+
+func (s site) with(wrap middleware) site {
+	s = maps.Clone(s)
 	for path, next := range s {
 		s[path] = func(w http.ResponseWriter, r *http.Request) { wrap(w, r, next) }
 	}
 	return s
 }
 
-func failing(rate float64, seed uint64) site {
+func failing(rate float64, seed uint64) site { return everywhere(sometimes(500, rate, seed)) }
+
+func sometimes(code int, rate float64, seed uint64) middleware {
 	var mu sync.Mutex
 	random := rand.New(rand.NewPCG(seed, 0))
-	return everywhere(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 		mu.Lock()
 		defer mu.Unlock()
 		if random.Float64() < rate {
-			next = status(500)
+			next = status(code)
 		}
 		next(w, r)
-	})
+	}
 }
 
 // startingFor uses another handler for some time after the first request.
@@ -303,7 +334,7 @@ func TestUnreachableCanaryIsNoVerdict(t *testing.T) {
 }
 
 func TestTrends(t *testing.T) {
-	expect(t, (&trial{stable: shop(nil), canary: failing(0.2, 1)}).run(t), breach, `^v2 fails \d+ of 100 requests \(GET /.* returns 500\); v1 fails 0$`, "failure")
+	expect(t, (&trial{stable: shop(nil), canary: failing(0.2, 1)}).run(t), breach, `^v2 fails \d+ of \d+ requests \(GET /.* returns 500\); v1 fails 0$`, "failure")
 	expect(t, (&trial{stable: shop(nil), canary: startingFor(time.Hour, delay)}).run(t), breach, `^v2 takes a median of 500ms`, "slow")
 }
 
@@ -373,7 +404,7 @@ func TestResponsesAreLimited(t *testing.T) {
 			s := shop(site{"/about": c.handler})
 			tr := &trial{stable: s, canary: s}
 			reply := tr.run(t)
-			if reply.Verdict != pass || reply.Value != c.pages || tr.took > 30*time.Second {
+			if reply.Verdict != pass || reply.Value != c.pages || tr.took > time.Minute {
 				t.Errorf("after %s of virtual time: %v", tr.took, reply)
 			}
 			if strings.Contains(reply.String(), secret) {

@@ -1,152 +1,149 @@
 package rehearsal
 
 import (
-	"cmp"
 	"context"
-	"net/http"
+	"fmt"
 	"net/url"
 	"slices"
-	"strings"
-	"sync"
 	"time"
-
-	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/classify"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const (
-	// pairInterval limits each variant to 20 pages a second.
-	pairInterval = 50 * time.Millisecond
-	// slowInterval applies after status 503, which a rate limiter such as nginx's also returns.
-	slowInterval = 500 * time.Millisecond
-	// The first pass begins no page after firstPassTime, and a later round none after roundTime.
-	firstPassTime = 15 * time.Second
-	roundTime     = 5 * time.Second
-	roundPause    = 2 * time.Second
-
-	// A difference must persist for minAttempts, and until the canary has had time to start. That
-	// takes longer if it fails, and not if it responds wrongly.
-	minAttempts   = 4
-	startTime     = 15 * time.Second
-	coldStartTime = 45 * time.Second
+	// The first pagesPerEndpoint pages are requested from each of the first maxEndpoints endpoints.
+	maxEndpoints     = 8
+	pagesPerEndpoint = 50
+	// No page is begun after pageTime, or after reportTime if one differs.
+	pageTime   = 3 * time.Minute
+	reportTime = 45 * time.Second
+	// maxOpen limits the undecided probes, so that there is time to decide all of them.
+	maxOpen = 32
+	// A sweep alternates between new probes and open ones, for up to turnTime each.
+	turnTime = 4 * time.Second
 )
 
-// A page is one URL, with what the attempts so far have shown.
-type page struct {
-	*donav1.Page
-	url *url.URL
-
-	passed   bool  // the canary has served it as well as stable
-	loss     *loss // of the latest attempt; nil unless every attempt had one
-	attempts int   // in a row with the symptom of loss
-	lostKeys int
-	status   int           // of the canary's latest response
-	latency  time.Duration // of stable
-}
-
-// route is the name under which a difference is accepted.
-func (p *page) route() string { return classify.Route("GET", p.url.Path) }
-
-// routeOf names a redirect's target without its IDs and tokens.
-func routeOf(u *url.URL) string { return strings.TrimPrefix(classify.Route("GET", u.Path), "GET ") }
-
-// A run is one rehearsal.
+// A run is one rehearsal. It sends one request at a time.
 type run struct {
 	stable, canary *variant
+	site           *url.URL // its first page
 	pages          []*page
 	accepted       []string
 	warmup         time.Duration
 	began          time.Time
 
-	stableProblem string // the first reason why a page could not be compared
-	unreachable   error  // of the canary's latest attempt
-	untried       int    // pages for which the first pass had no time
+	baseline         baseline
+	moves            moves
+	invented         map[string]*catchAll // by host
+	open             []*probe
+	flaky            bool  // a request has failed and then succeeded
+	unreachable      error // of the canary's last endpoint
+	trendInterrupted bool  // stable became unavailable for its confirmation
+	notes            []string
 }
 
-// pair requests a page from both variants concurrently.
-func (r *run) pair(ctx context.Context, p *page, withAssets bool) (stable, canary *view) {
-	var both sync.WaitGroup
-	both.Go(func() { stable = r.stable.view(ctx, p, withAssets) })
-	both.Go(func() { canary = r.canary.view(ctx, p, withAssets) })
-	_ = backoff.Sleep(ctx, pairInterval) // the callers check ctx
-	both.Wait()
-	return stable, canary
-}
-
-// attempt compares a page once. A page that stable does not serve every time proves nothing.
-func (r *run) attempt(ctx context.Context, p *page) {
-	if p.status == http.StatusServiceUnavailable {
-		_ = backoff.Sleep(ctx, slowInterval) // the callers check ctx
+func (r *run) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.notes, text) {
+		r.notes = append(r.notes, text)
 	}
-	stable, canary := r.pair(ctx, p, true)
-	p.status = canary.status
-	previous := p.loss
-	p.loss = nil
-	if !stable.succeeded() {
-		_, what := failureOf(&stable.response)
-		if stable.unreachable() {
-			what = "cannot be reached from the host: " + stable.err.Error()
-		}
-		r.stableProblem = cmp.Or(r.stableProblem, r.describeRequest(p, r.stable)+" "+what)
-		return
-	}
-	p.latency = stable.latency
-	r.unreachable = nil
-	if canary.unreachable() {
-		r.unreachable = canary.err
-	}
-	p.loss = firstLoss(stable, canary, func(symptom string) bool { return classify.Covers(r.accepted, symptom+":"+p.route()) })
-	switch {
-	case p.loss == nil:
-		p.passed = canary.succeeded()
-		p.lostKeys = stable.outline.lostKeys(canary.outline)
-	case previous != nil && previous.symptom == p.loss.symptom:
-		p.attempts++
-	default:
-		p.attempts = 1
-	}
-}
-
-// round attempts pages in order until its time is up, and returns how many it left out.
-func (r *run) round(ctx context.Context, pages []*page, limit time.Duration) (untried int) {
-	r.stable.assets, r.canary.assets = map[string]assetResult{}, map[string]assetResult{}
-	began := time.Now()
-	for i, p := range pages {
-		if time.Since(began) > limit || ctx.Err() != nil {
-			return len(pages) - i
-		}
-		r.attempt(ctx, p)
-	}
-	return 0
 }
 
 func (r *run) pagesWhere(matches func(*page) bool) []*page {
 	return slices.DeleteFunc(slices.Clone(r.pages), func(p *page) bool { return !matches(p) })
 }
 
-func isSuspect(p *page) bool { return p.loss != nil }
+func isDifferent(p *page) bool { return p.outcome == differs }
 
-// findDifferences returns the pages whose loss persists, or none if ctx ends first.
-func (r *run) findDifferences(ctx context.Context) []*page {
-	r.untried = r.round(ctx, r.pages, firstPassTime)
-	for {
-		suspects := r.pagesWhere(isSuspect)
-		if len(suspects) == 0 || ctx.Err() != nil {
-			return nil
+func isUnconfirmed(p *page) bool { return p.cause == unconfirmed }
+
+func (r *run) hasDifference() bool { return slices.ContainsFunc(r.pages, isDifferent) }
+
+// mayPass reports whether nothing so far prevents a pass.
+func (r *run) mayPass() bool {
+	return r.unreachable == nil && !r.hasDifference() && !slices.ContainsFunc(r.pages, isUnconfirmed)
+}
+
+// comparePages gives every page its outcome. The first sweep requests each page from one endpoint
+// of the canary, and each further sweep from the next.
+func (r *run) comparePages(ctx context.Context) {
+	endpoints := slices.Clone(r.canary.endpoints)
+	for shift := range endpoints {
+		var probes []*probe
+		for i, p := range r.pages {
+			if shift == 0 || p.matched && i < pagesPerEndpoint {
+				probes = append(probes, &probe{page: p, endpoint: endpoints[(i+shift)%len(endpoints)]})
+			}
 		}
-		if slices.ContainsFunc(suspects, r.isProven) {
-			return r.pagesWhere(func(p *page) bool { return isSuspect(p) && p.attempts >= minAttempts })
+		left := r.sweep(ctx, probes)
+		if !r.mayPass() {
+			return
 		}
-		_ = backoff.Sleep(ctx, roundPause) // checked above
-		r.round(ctx, suspects, roundTime)
+		if shift > 0 && left > 0 {
+			r.note("there was no time to request each page from every endpoint")
+		}
+	}
+	if len(endpoints) > 1 && len(r.pages) > pagesPerEndpoint {
+		r.note("only the first %d pages were requested from every endpoint", pagesPerEndpoint)
 	}
 }
 
-func (r *run) isProven(p *page) bool {
-	patience := startTime
-	if p.loss.symptom == classify.Failure.String() {
-		patience = coldStartTime
+// sweep decides probes, and returns how many it did not begin.
+func (r *run) sweep(ctx context.Context, waiting []*probe) (left int) {
+	canBegin := func() bool {
+		hasTime := time.Since(r.began) < pageTime+r.warmup && ctx.Err() == nil
+		return hasTime && len(waiting) > 0 && len(r.open) < maxOpen
 	}
-	return p.attempts >= minAttempts && time.Since(r.began) >= max(patience, r.warmup)
+	for ctx.Err() == nil && r.unreachable == nil {
+		for turn := time.Now(); canBegin() && time.Since(turn) < turnTime; waiting = waiting[1:] {
+			r.open = append(r.open, waiting[0])
+			r.attempt(ctx, waiting[0])
+		}
+		r.retry(ctx)
+		more := canBegin()
+		if r.isFinished(more) {
+			break
+		}
+		if !more {
+			sleepUntil(ctx, slices.MinFunc(r.open, func(a, b *probe) int { return a.due.Compare(b.due) }).due)
+		}
+	}
+	r.closeProbes(waiting)
+	return len(waiting)
+}
+
+// retry prefers the oldest probes, so that some are decided however slow the pages are.
+func (r *run) retry(ctx context.Context) {
+	turn := time.Now()
+	for _, t := range slices.Clone(r.open) {
+		if time.Since(turn) < turnTime && !time.Now().Before(t.due) {
+			r.attempt(ctx, t)
+		}
+	}
+}
+
+// isFinished continues briefly after the first difference, so that the user can accept all pages
+// of an intended change with one command.
+func (r *run) isFinished(canBegin bool) bool {
+	if !r.hasDifference() {
+		return !canBegin && len(r.open) == 0
+	}
+	isNew := func(t *probe) bool { return t.loss != nil && t.streak < minAttempts }
+	return time.Since(r.began) >= reportTime || !canBegin && !slices.ContainsFunc(r.open, isNew)
+}
+
+// closeProbes gives an outcome to the pages that a sweep leaves undecided.
+func (r *run) closeProbes(waiting []*probe) {
+	for _, t := range slices.Clone(r.open) {
+		switch {
+		case t.loss == nil:
+			r.skip(t, endedEarly)
+		case t.streak >= minAttempts && r.hasDifference():
+			r.fail(t, differs, "")
+		default:
+			r.fail(t, untested, unconfirmed)
+		}
+	}
+	for _, t := range waiting {
+		if !t.page.matched && !r.mayPass() {
+			t.page.cause = endedEarly
+		}
+	}
 }

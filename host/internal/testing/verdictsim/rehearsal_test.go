@@ -250,6 +250,21 @@ func TestAcceptWhatARehearsalFound(t *testing.T) {
 	})
 }
 
+func TestRehearsalAppliesSuccessStatuses(t *testing.T) {
+	removed := release{respond: onCanary(func(x *exchange) {
+		if x.path == "/cart" {
+			x.status = http.StatusGone
+		}
+	})}
+	settings := func(r *donav1.StartRolloutRequest) {
+		r.RehearsePaths, r.SuccessStatuses = []string{"/cart"}, []string{"409-411", "NotFound"}
+	}
+	scenario{rehearse: true, release: removed, settings: settings}.run(t, func(_ *testing.T, s *simulation) {
+		time.Sleep(3 * time.Minute)
+		s.expect(0, promoted, `1 page could not be compared \(1: accepted difference or status\)`)
+	})
+}
+
 func TestAcceptDuringARollout(t *testing.T) {
 	removed := behindLogin(func(x *exchange) {
 		if x.path == "/cart" {

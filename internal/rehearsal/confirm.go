@@ -1,0 +1,110 @@
+package rehearsal
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+)
+
+// pursue decides what a probe's latest loss means. A page differs only if the canary has the loss
+// both before and after stable serves it, which rules out an outage that they share.
+func (r *run) pursue(ctx context.Context, t *probe, canary *view) {
+	switch {
+	case t.streak >= minAttempts && r.isNoPage(ctx, t):
+		r.skip(t, notAPage)
+	case !r.persists(t, canary), r.hasDifference():
+	case t.confirmations < confirmationsFor(t, canary):
+		r.stable.forgetWorkingAssets()
+		if r.askStable(ctx, t, canary) {
+			t.confirmations++
+		}
+	case canary.mayBeBan() && r.isBanned(ctx, t):
+		r.skip(t, rateLimited)
+	default:
+		r.conclude(ctx, t)
+	}
+}
+
+// persists reports whether a loss has lasted too long for a cold start or chance.
+func (r *run) persists(t *probe, canary *view) bool {
+	patience := startTime
+	if canary.symptom == classify.Failure || canary.loaded.throttled {
+		patience = coldStartTime
+	}
+	often := !r.flaky || t.attempts >= flakyAttempts || t.busy >= flakyTime
+	steady := t.streak >= minAttempts || t.attempts >= 2*flakyAttempts
+	return steady && often && r.hasWaited(t, patience)
+}
+
+// confirmationsFor returns how many more times stable must serve a page.
+func confirmationsFor(t *probe, canary *view) int {
+	// The first probe of a page began before stable's first response.
+	isEnclosed := !t.page.matched && !canary.succeeded()
+	switch {
+	case isEnclosed && t.page.reference.latency >= costlyLatency:
+		return 0
+	case t.loss.symptom == classify.Empty.String(): // a list, such as a queue, may be empty at times
+		return minAttempts
+	}
+	return 1
+}
+
+// isBanned reports whether the canary has rejected the probe from the start, and now also rejects
+// a page that it has served. It gets more requests than stable, so it exceeds a quota first.
+func (r *run) isBanned(ctx context.Context, t *probe) bool {
+	served := r.canary.firstServed[t.endpoint]
+	return served != nil && t.streak == t.attempts && r.canary.view(ctx, t.endpoint, served).mayBeBan()
+}
+
+// conclude closes a probe whose loss is confirmed, unless both variants have it on some endpoints.
+func (r *run) conclude(ctx context.Context, t *probe) {
+	p := t.page
+	other := r.workingEndpoint(ctx, t)
+	if other != nil {
+		r.match(t, other)
+	}
+	if !p.matched || !r.stableIsUneven(ctx, t) {
+		r.fail(t, differs, "")
+		return
+	}
+	p.uneven = true
+	r.note("GET %s on %s %s, as does an endpoint of %s", r.nameOf(p), t.endpoint, t.loss.what, r.stable.name)
+	r.close(t)
+}
+
+// workingEndpoint returns the view of another endpoint of the canary that has no loss, or nil.
+func (r *run) workingEndpoint(ctx context.Context, t *probe) *view {
+	began := time.Now()
+	for _, endpoint := range r.canary.endpoints {
+		if endpoint == t.endpoint || time.Since(began) > turnTime {
+			continue
+		}
+		w := r.canary.viewWithAssets(ctx, endpoint, t.page)
+		if w.succeeded() && r.lossOf(t.page, w) == nil && r.lostToOnePage(t, w) == nil {
+			return w
+		}
+	}
+	return nil
+}
+
+// stableIsUneven reports whether one endpoint of stable repeatedly has a probe's loss while
+// another does not, as with a file that was uploaded to only one machine.
+func (r *run) stableIsUneven(ctx context.Context, t *probe) bool {
+	hasLoss := func(endpoint string) bool {
+		r.stable.forgetBrokenAssets(endpoint)
+		w := r.stable.viewWithAssets(ctx, endpoint, t.page)
+		found := r.lossOf(t.page, w)
+		return found != nil && found.symptom == t.loss.symptom && !w.unreachable()
+	}
+	working := t.page.reference.endpoint
+	return slices.ContainsFunc(r.stable.endpoints, func(endpoint string) bool {
+		for range minAttempts {
+			if endpoint == working || !hasLoss(endpoint) || hasLoss(working) {
+				return false
+			}
+		}
+		return true
+	})
+}

@@ -1,0 +1,164 @@
+package rehearsal
+
+import (
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/safepath"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// A page's first maxAssets scripts and style sheets are loaded, until their latency totals assetTime.
+const (
+	maxAssets = 20
+	assetTime = 10 * time.Second
+)
+
+// loadedAssets is what loading the assets of a page has shown.
+type loadedAssets struct {
+	working    int
+	broken     []brokenAsset
+	latency    time.Duration
+	incomplete bool // because of maxAssets or assetTime
+
+	// Each is true if it applies to any asset.
+	rateLimited, throttled, unreachable bool
+	disturbed                           bool // it has failed, but will be retried
+}
+
+// A brokenAsset is one that a browser could not use.
+type brokenAsset struct{ path, problem string }
+
+// An assetKey includes the kind, because a browser requires another media type for each.
+type assetKey struct {
+	endpoint, url string
+	kind          assetKind
+}
+
+// An assetResult is shared by all pages that load an asset from one endpoint.
+type assetResult struct {
+	response
+	problem string // why a browser could not use it, or ""
+	imports []asset
+	retries retries
+}
+
+// isFinal reports whether an asset works, or has failed too often for a disturbance.
+func (a *assetResult) isFinal() bool {
+	limit := briefRetries - 1
+	if a.transient() {
+		limit = patientRetries
+	}
+	return a.problem == "" || a.retries.failures >= limit
+}
+
+func (v *variant) forgetBrokenAssets(endpoint string) {
+	maps.DeleteFunc(v.assets, func(key assetKey, a *assetResult) bool { return key.endpoint == endpoint && a.problem != "" })
+}
+
+// forgetWorkingAssets does so only once for pages that are confirmed at about the same time.
+func (v *variant) forgetWorkingAssets() {
+	if time.Since(v.assetsForgotten) > startTime {
+		v.assetsForgotten = time.Now()
+		maps.DeleteFunc(v.assets, func(_ assetKey, a *assetResult) bool { return a.problem == "" })
+	}
+}
+
+// loadAssets requests a page's own assets from the endpoint that served it, and then their imports.
+func (v *variant) loadAssets(ctx context.Context, w *view) {
+	w.loaded = loadedAssets{}
+	seen := map[assetKey]bool{}
+	tested := 0
+	for queue := slices.Clone(w.assets); len(queue) > 0; queue = queue[1:] {
+		a := queue[0]
+		key := assetKey{w.endpoint, a.url.String(), a.kind}
+		if seen[key] {
+			continue
+		}
+		seen[key] = true
+		if tested == maxAssets || w.loaded.latency >= assetTime {
+			w.loaded.incomplete = true
+			return
+		}
+		if result := v.testAsset(ctx, w, a, key); result != nil {
+			tested++
+			queue = append(queue, result.imports...)
+			w.loaded.add(assetName(w.url, a.url), result)
+		}
+	}
+}
+
+func assetName(page, asset *url.URL) string {
+	if classify.SameHost(page, asset) {
+		return asset.EscapedPath()
+	}
+	return asset.Scheme + "://" + asset.Host + asset.EscapedPath()
+}
+
+func (l *loadedAssets) add(name string, a *assetResult) {
+	l.throttled = l.throttled || a.throttled()
+	l.unreachable = l.unreachable || a.unreachable()
+	l.disturbed = l.disturbed || a.requests > 0 && !a.isFinal()
+	switch {
+	case a.redirect != nil: // it may lead to a CDN
+	case a.rateLimited():
+		l.rateLimited = true
+	case a.problem == "":
+		l.working++
+	default:
+		l.broken = append(l.broken, brokenAsset{name, a.problem})
+	}
+}
+
+// testAsset returns nil for an asset that the rehearsal must not request.
+func (v *variant) testAsset(ctx context.Context, w *view, a asset, key assetKey) *assetResult {
+	exclude := v.settings.Exclude
+	isStatic := classify.StaticExtension(a.url.Path) != "" // its name may contain a hash, or any word
+	allowed := isStatic && !safepath.Excluded(a.url.Path, exclude) || safepath.Safe(a.url.Path, exclude)
+	switch {
+	case classify.IsLocal(a.url) && !classify.IsLocal(w.url):
+		return &assetResult{problem: "is on the visitor's own machine"}
+	case !allowed, classify.LeavesSite(w.url, a.url):
+		return nil
+	case a.url.Scheme != w.url.Scheme:
+		return &assetResult{problem: "browsers block on an HTTPS page, because its URL has http://"}
+	}
+	result := v.assets[key]
+	if result == nil {
+		result = &assetResult{}
+		v.assets[key] = result
+	} else if !result.unreachable() && (result.isFinal() || !result.retries.isDue()) {
+		return result
+	}
+	v.requestAsset(ctx, w.endpoint, a, result)
+	w.loaded.latency += result.latency
+	return result
+}
+
+func (v *variant) requestAsset(ctx context.Context, endpoint string, a asset, result *assetResult) {
+	limit := int64(classify.AssetHead)
+	if a.kind == module {
+		limit = moduleHead
+	}
+	r := v.get(ctx, endpoint, a.url, &donav1.Page{MediaType: "*/*"}, limit)
+	result.problem = ""
+	switch {
+	case r.redirect != nil:
+	case !r.succeeded():
+		result.problem = r.describe()
+	default:
+		result.problem = classify.AssetProblem(browserKinds[a.kind], r.header, r.body)
+	}
+	if result.problem == "" && a.kind == module {
+		result.imports, result.problem = findImports(r.url, r.body)
+	}
+	if result.problem != "" {
+		result.retries.add(&r)
+	}
+	r.body, r.header = nil, nil
+	result.response = r
+}

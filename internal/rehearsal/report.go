@@ -1,0 +1,182 @@
+package rehearsal
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
+)
+
+const (
+	// maxNamed is how many differences are named one by one. Beyond that, their symptom is.
+	maxNamed = 8
+	// maxListed is how many lines of each kind the evidence has.
+	maxListed = 50
+	// maxNotes is how many notes the detail has.
+	maxNotes = 2
+)
+
+func passed(pages int, detail string) *pluginv1.EvaluateReply {
+	return &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_PASS, Value: float64(pages), HasValue: true, Detail: detail}
+}
+
+func (r *run) pass() *pluginv1.EvaluateReply {
+	working := len(r.working())
+	causes := strings.Join(r.causes(), ", ")
+	switch {
+	case len(r.pages) == 0:
+		return passed(0, "nothing was compared: every page is excluded")
+	case working == 0 && r.baseline.lost != nil:
+		return passed(0, "nothing was compared: "+r.baseline.problem)
+	case working == 0 && r.baseline.problem != "":
+		return passed(0, "nothing was compared: "+r.baseline.problem+"; give dona run the site's --rehearse-url, or list public pages in rehearse_paths")
+	case working == 0:
+		return passed(0, "nothing was compared: every page is untested ("+causes+")")
+	}
+	detail := fmt.Sprintf("no difference on %s in %d requests", plural(working, "page"), r.stable.requests+r.canary.requests)
+	if n := len(r.pagesWhere(isUntested)); n > 0 {
+		detail += fmt.Sprintf("; %s could not be compared (%s)", plural(n, "page"), causes)
+	}
+	for _, note := range r.notes[:min(len(r.notes), maxNotes)] {
+		detail += "; note: " + note
+	}
+	if more := len(r.notes) - maxNotes; more > 0 {
+		detail += "; " + plural(more, "more note")
+	}
+	return passed(working, detail)
+}
+
+func isUntested(p *page) bool { return p.outcome == untested }
+
+// working names the pages that work, and once each login page that was compared in place of others.
+func (r *run) working() (names []string) {
+	for _, p := range r.pagesWhere(func(p *page) bool { return p.outcome == works }) {
+		names = append(names, r.nameOf(p))
+	}
+	for _, p := range r.pagesWhere(func(p *page) bool { return p.matched && p.cause == loginRequired }) {
+		if login := r.hostOf(p.url) + routeOf(p.reference.url); !slices.Contains(names, login) {
+			names = append(names, login)
+		}
+	}
+	return names
+}
+
+// causes counts the untested pages, as in "3: login required".
+func (r *run) causes() (lines []string) {
+	pages := r.pagesWhere(isUntested)
+	counts := map[cause]int{}
+	for _, p := range pages {
+		counts[p.cause]++
+	}
+	for _, p := range pages {
+		lines = append(lines, fmt.Sprintf("%d: %s", counts[p.cause], p.cause))
+	}
+	return distinct(lines)
+}
+
+// breach names only the differences with the first one's symptom, so that accepting an intended
+// change does not also accept another fault.
+func (r *run) breach(differing []*page) *pluginv1.EvaluateReply {
+	first := differing[0]
+	reply := &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_BREACH, Detail: r.describe(first)}
+	var alike, others []*page
+	var names []string
+	for _, p := range differing {
+		if p.loss.symptom != first.loss.symptom {
+			others = append(others, p)
+			continue
+		}
+		alike = append(alike, p)
+		names = append(names, p.loss.symptom+":"+p.route())
+	}
+	reply.Differences = distinct(names)
+	if len(reply.Differences) > maxNamed {
+		reply.Differences = []string{first.loss.symptom}
+	}
+	switch more := len(alike) - 1; {
+	case more == 1:
+		reply.Detail += fmt.Sprintf("; %.60s differs in the same way", r.nameOf(alike[1]))
+	case more > 1:
+		reply.Detail += fmt.Sprintf("; %d other pages differ in the same way, such as %.60s", more, r.nameOf(alike[1]))
+	}
+	if len(others) > 0 {
+		reply.Detail += fmt.Sprintf("; also, %.60s %s", r.nameOf(others[0]), others[0].loss.what)
+	}
+	return reply
+}
+
+// distinct keeps the order.
+func distinct(all []string) (unique []string) {
+	for _, s := range all {
+		if !slices.Contains(unique, s) {
+			unique = append(unique, s)
+		}
+	}
+	return unique
+}
+
+// describe returns a sentence such as "GET / on v2 returns 404; it works on v1".
+func (r *run) describe(p *page) string {
+	text := fmt.Sprintf("%s %s; it %s on %s", r.describeRequest(p, r.canary), p.loss.what, cmp.Or(p.loss.stable, "works"), r.stable.name)
+	if p.endpoint != "" {
+		text += "; the endpoint is " + p.endpoint + ", and another one works"
+	}
+	return text
+}
+
+func (r *run) describeRequest(p *page, v *variant) string {
+	return fmt.Sprintf("GET %s on %s", r.nameOf(p), v.name)
+}
+
+// nameOf omits what may be confidential: the query, and the path of a page that is not public.
+func (r *run) nameOf(p *page) string {
+	if !p.isPublic() {
+		return r.hostOf(p.url) + strings.TrimPrefix(p.route(), "GET ")
+	}
+	return fmt.Sprintf("%s%.120s", r.hostOf(p.url), p.url.EscapedPath())
+}
+
+// hostOf returns "" for the site's main host.
+func (r *run) hostOf(u *url.URL) string {
+	if classify.SameHost(u, r.site) {
+		return ""
+	}
+	return fmt.Sprintf("%.64s", u.Host)
+}
+
+// evidence lists paths and findings, as JSON.
+func (r *run) evidence() []byte {
+	var differences, notCompared []string
+	for _, p := range r.pages {
+		switch {
+		case isDifferent(p):
+			differences = append(differences, r.describe(p))
+		case isUntested(p) && p.isPublic():
+			notCompared = append(notCompared, r.nameOf(p))
+		}
+	}
+	lists := map[string][]string{
+		"differences": differences, "notes": r.notes, "working": r.working(), "not_compared": notCompared, "untested": r.causes(),
+	}
+	for key, lines := range lists {
+		lists[key] = append([]string{}, lines[:min(len(lines), maxListed)]...)
+	}
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetIndent("", " ")
+	_ = encoder.Encode(lists) // lists of strings are always valid
+	return []byte(text.String())
+}
+
+func plural(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

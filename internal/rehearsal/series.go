@@ -1,0 +1,256 @@
+package rehearsal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
+)
+
+// One request per page misses a canary that fails now and then, or is slow. So the pages are
+// requested again from the canary, and from both variants only if that shows a trend.
+const (
+	seriesRequests = 100
+	seriesTime     = 10 * time.Second // the total latency
+	maxSeriesTime  = 2 * time.Minute
+	minRequests    = 5
+	// A series ends once under one request in rareFailure fails, if its requests are costly.
+	rareFailure = 20
+
+	maxPairs     = 200
+	pairsTime    = 3 * time.Minute
+	pairInterval = 250 * time.Millisecond
+	latencyPairs = 15
+
+	// Pairs begin after minFailures. In them, the canary must fail that much more often than
+	// failureRatio times stable's failures plus one.
+	minFailures  = 8
+	failureRatio = 4
+	// Pairs end early once the canary has clearLead failures more than clearRatio times stable's.
+	// Variants that fail equally often get there in fewer than one of 10,000 series.
+	clearLead  = 16
+	clearRatio = 3
+
+	// minSlowdown exceeds the gate's, because the host may be further from one variant.
+	minSlowdown = 200 * time.Millisecond
+	// slowStartTime is how long a new process may be slow.
+	slowStartTime = time.Minute
+)
+
+// A series has one variant's responses to repeated requests.
+type series struct {
+	requests  int
+	busy      time.Duration
+	failures  []failure
+	latencies []time.Duration
+	limited   bool // by status 429
+}
+
+// A failure is a response with any loss.
+type failure struct {
+	*loss
+	page     *page
+	endpoint string
+	status   int
+}
+
+// findTrend returns a loss of the whole service that remains after the canary has had time to start.
+func (r *run) findTrend(ctx context.Context) *loss {
+	pages := r.pagesWhere(func(p *page) bool { return p.matched && !p.uneven })
+	if len(pages) == 0 {
+		return nil
+	}
+	pages = cheapest(pages)
+	var alone series
+	for ctx.Err() == nil && !alone.suffices(r.canary.pacer.throttled) {
+		r.extend(ctx, &alone, r.canary, r.nextPage(pages, alone.requests))
+	}
+	r.stable.pacer.interval = pairInterval
+	switch failed := len(alone.failures); {
+	case failed >= minFailures, alone.limited && failed >= minAttempts:
+		if trend := r.compareFailures(ctx, pages); trend != nil {
+			return trend
+		}
+	case failed > 0:
+		r.note("%s %s, too few to compare", r.canary.name, r.describeFailures(alone))
+	case alone.limited:
+		r.note("a rate limit ended the repeated requests after %d", alone.requests)
+	}
+	return r.compareLatency(ctx, pages, alone)
+}
+
+// cheapest leaves out the pages that would use up the time of a series, and load the application.
+func cheapest(pages []*page) []*page {
+	fastest := slices.MinFunc(pages, func(a, b *page) int { return cmp.Compare(a.reference.latency, b.reference.latency) })
+	limit := max(2*fastest.reference.latency, seriesTime/seriesRequests)
+	return slices.DeleteFunc(pages, func(p *page) bool { return p.reference.latency > limit })
+}
+
+// nextPage moves on once every endpoint of the canary has had a page.
+func (r *run) nextPage(pages []*page, requests int) *page {
+	return pages[requests/len(r.canary.endpoints)%len(pages)]
+}
+
+// suffices reports whether the canary's own series can end. Failures extend its time.
+func (s *series) suffices(throttled bool) bool {
+	failed := len(s.failures)
+	if s.limited || s.requests >= seriesRequests || failed >= minFailures {
+		return true
+	}
+	isSlow := s.busy > seriesTime && s.requests >= minRequests
+	isCostly := isSlow || throttled && s.requests >= 2*rareFailure
+	return isCostly && s.requests >= rareFailure*failed || s.busy > maxSeriesTime
+}
+
+// extend requests a page from a variant's next endpoint, and reports whether it saw the page.
+func (r *run) extend(ctx context.Context, s *series, v *variant, p *page) bool {
+	w := v.view(ctx, v.endpoints[s.requests%len(v.endpoints)], p)
+	s.requests++
+	s.busy += w.latency
+	switch found := r.lossOf(p, w); {
+	case w.unreachable():
+		r.note("the endpoint %s could not be reached for some repeated requests", w.endpoint)
+		return false
+	case w.status == http.StatusTooManyRequests:
+		s.limited = true
+		return false
+	case found != nil:
+		s.failures = append(s.failures, failure{found, p, w.endpoint, w.status})
+	case w.succeeded():
+		s.latencies = append(s.latencies, w.latency)
+	}
+	return true
+}
+
+// pairs alternates between the variants until done, or until it reaches its limits. It skips the
+// canary when stable had no chance to fail.
+func (r *run) pairs(ctx context.Context, pages []*page, done func(stable, canary series) bool) (stable, canary series) {
+	skipped := 0 // in a row
+	for began := time.Now(); ctx.Err() == nil && time.Since(began) < pairsTime; {
+		p := r.nextPage(pages, canary.requests)
+		if !r.extend(ctx, &stable, r.stable, p) {
+			skipped++
+			if skipped > flakyAttempts {
+				r.trendInterrupted = true
+				break
+			}
+			continue
+		}
+		skipped = 0
+		r.extend(ctx, &canary, r.canary, p)
+		if canary.requests == maxPairs || done(stable, canary) {
+			break
+		}
+	}
+	return stable, canary
+}
+
+// failuresLike counts the failures whose symptom another series has too.
+func (s *series) failuresLike(other series) (n int) {
+	for _, f := range s.failures {
+		if slices.ContainsFunc(other.failures, func(o failure) bool { return o.symptom == f.symptom }) {
+			n++
+		}
+	}
+	return n
+}
+
+// onlyReturns reports whether every request has failed with one status.
+func (s *series) onlyReturns(status int) bool {
+	return len(s.failures) == s.requests && !slices.ContainsFunc(s.failures, func(f failure) bool { return f.status != status })
+}
+
+func failsClearlyMore(stable, canary series) bool {
+	return len(canary.failures) >= clearLead+clearRatio*stable.failuresLike(canary)
+}
+
+// failuresAreDecided reports whether further pairs are unlikely to change the result.
+func failuresAreDecided(stable, canary series) bool {
+	failed, alike := len(canary.failures), stable.failuresLike(canary)
+	recovered := canary.requests >= rareFailure*(failed+2)
+	bothFail := alike >= minFailures && failed < 2*alike
+	// If the canary has used up a quota, stable must get the chance to do so too.
+	mayBeQuota := canary.onlyReturns(http.StatusServiceUnavailable)
+	if mayBeQuota {
+		return alike >= minFailures
+	}
+	return recovered || bothFail || failsClearlyMore(stable, canary)
+}
+
+func (r *run) compareFailures(ctx context.Context, pages []*page) *loss {
+	sleepUntil(ctx, r.began.Add(max(coldStartTime, r.warmup)))
+	stable, canary := r.pairs(ctx, pages, failuresAreDecided)
+	failed, alike := len(canary.failures), stable.failuresLike(canary)
+	failsMore := failsClearlyMore(stable, canary) || failed >= minFailures+failureRatio*(alike+1)
+	sharedQuota := canary.onlyReturns(http.StatusServiceUnavailable) && alike >= minFailures
+	switch {
+	case canary.onlyReturns(http.StatusForbidden), sharedQuota:
+		r.note("a quota ended the repeated requests")
+	case failsMore:
+		return &loss{canary.typicalFailure().symptom, r.describeFailures(canary), fmt.Sprintf("fails %d", alike)}
+	case failed > 0:
+		r.note("%s %s, and %s fails %d", r.canary.name, r.describeFailures(canary), r.stable.name, alike)
+	}
+	return nil
+}
+
+// typicalFailure returns one with the most frequent symptom.
+func (s *series) typicalFailure() failure {
+	counts := map[string]int{}
+	for _, f := range s.failures {
+		counts[f.symptom]++
+	}
+	return slices.MaxFunc(s.failures, func(a, b failure) int { return cmp.Compare(counts[a.symptom], counts[b.symptom]) })
+}
+
+func (r *run) describeFailures(canary series) string {
+	typical := canary.typicalFailure()
+	example := fmt.Sprintf("GET %s %s", r.nameOf(typical.page), typical.what)
+	elsewhere := slices.ContainsFunc(canary.failures, func(f failure) bool { return f.endpoint != typical.endpoint })
+	if len(r.canary.endpoints) > 1 && !elsewhere {
+		example += "; the endpoint is " + typical.endpoint
+	}
+	return fmt.Sprintf("fails %d of %d requests (%s)", len(canary.failures), canary.requests, example)
+}
+
+// compareLatency measures stable again only if the canary seems slower than its first responses.
+func (r *run) compareLatency(ctx context.Context, pages []*page, alone series) *loss {
+	if len(alone.latencies) < minRequests || classify.Covers(r.accepted, classify.Slow.String()) {
+		return nil
+	}
+	var first []time.Duration
+	for _, p := range pages {
+		first = append(first, p.reference.latency)
+	}
+	if median(alone.latencies)-median(first) < minSlowdown/2 || r.slowdown(ctx, pages) == nil {
+		return nil
+	}
+	sleepUntil(ctx, r.began.Add(max(slowStartTime, r.warmup)))
+	return r.slowdown(ctx, pages)
+}
+
+func (r *run) slowdown(ctx context.Context, pages []*page) *loss {
+	stable, canary := r.pairs(ctx, pages, func(stable, canary series) bool {
+		measured := min(len(stable.latencies), len(canary.latencies))
+		return measured >= latencyPairs || measured >= minRequests && canary.busy > seriesTime
+	})
+	if min(len(stable.latencies), len(canary.latencies)) < minRequests {
+		r.note("too few requests succeeded to compare latency")
+		return nil
+	}
+	before, after := median(stable.latencies), median(canary.latencies)
+	if !comparison.IsSlow(after, before) || after-before < minSlowdown {
+		return nil
+	}
+	return &loss{classify.Slow.String(), fmt.Sprintf("takes a median of %s", after), fmt.Sprintf("takes %s", before)}
+}
+
+func median(values []time.Duration) time.Duration {
+	middle := slices.Sorted(slices.Values(values))[len(values)/2]
+	return max(middle.Round(time.Millisecond), time.Millisecond) // 0 would mean that it is unknown
+}
