@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 )
@@ -27,7 +28,7 @@ type attempt struct {
 	pick Pick
 	call flight.Call
 
-	ctx          attemptContext          // used if the request's context is a cancelNotifier
+	ctx          attemptContext          // used if the request's context is a CancelNotifier
 	cancel       context.CancelCauseFunc // used otherwise, if the attempt can be aborted
 	upload       *upload                 // nil without a body, or with one in memory
 	grpcDeadline time.Time
@@ -122,7 +123,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	a.call.NoUploadTimeout = h.noUploadTimeout
 	if h.timeout > 0 || h.service.calls.Grace > 0 {
 		a.call.Aborter = a
-		if _, ok := ctx.(cancelNotifier); ok && h.inbound != nil {
+		if _, ok := ctx.(proxyhooks.CancelNotifier); ok && h.inbound != nil {
 			a.ctx.Context, ctx = ctx, &a.ctx
 		} else {
 			ctx, a.cancel = context.WithCancelCause(ctx)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 // attemptContext is context.WithCancelCause that allocates nothing until Done is called.
@@ -17,6 +19,8 @@ type attemptContext struct {
 	standard context.Context
 	stop     context.CancelCauseFunc // of standard
 }
+
+var _ proxyhooks.CancelNotifier = (*attemptContext)(nil)
 
 func (c *attemptContext) cancel(cause error) {
 	c.mu.Lock()
@@ -32,10 +36,9 @@ func (c *attemptContext) cancel(cause error) {
 	}
 }
 
-// OnCancel sets the one function that is called when the context ends; nil removes it. The
-// function must not block. The parent must be a cancelNotifier too.
+// OnCancel requires a parent that is a CancelNotifier too.
 func (c *attemptContext) OnCancel(notify func()) {
-	c.Context.(cancelNotifier).OnCancel(notify)
+	c.Context.(proxyhooks.CancelNotifier).OnCancel(notify)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.notify = notify; notify != nil && c.cancelled.Load() {

@@ -1,16 +1,13 @@
 package dona
 
-import "net/http"
+import (
+	"net/http"
 
-// monitored is the ResponseWriter of dona proxy, which recognizes monitoring systems.
-type monitored interface {
-	// FromMonitor reports whether the request is a metrics scrape or a health probe. Its
-	// outcome says nothing about what users get, so it is not reported.
-	FromMonitor() bool
-}
+	"github.com/dodona-project/dodona/internal/proxyhooks"
+)
 
 func fromMonitor(w http.ResponseWriter) bool {
-	m, ok := w.(monitored)
+	m, ok := w.(proxyhooks.MonitorDetector)
 	return ok && m.FromMonitor()
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
 
@@ -117,7 +118,7 @@ func (a *attempt) Read(p []byte) (int, error) {
 
 // buffered reports whether the next read is known not to wait.
 func (a *attempt) buffered() bool {
-	body, ok := a.body.(interface{ Buffered() int }) // from the transport of dona proxy
+	body, ok := a.body.(proxyhooks.BufferedBody)
 	return ok && body.Buffered() > 0 || a.body == http.NoBody
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
@@ -101,12 +102,6 @@ func (h *hop) anonymous() bool {
 	return h.inbound != nil && h.request.Unit == ""
 }
 
-// forwardedClient is the ResponseWriter of dona proxy, which knows the proxies that it trusts.
-type forwardedClient interface {
-	// ForwardedClient returns the address from which they received the request, or "".
-	ForwardedClient() string
-}
-
 // source returns CallSample.source.
 func (h *hop) source(req *http.Request) uint32 {
 	if !h.anonymous() {
@@ -126,7 +121,7 @@ func (h *hop) clientNetwork(req *http.Request) string { return string(h.appendCl
 // because one client can use all of those. It appends nothing if the address is invalid.
 func (h *hop) appendClientNetwork(to []byte, req *http.Request) []byte {
 	address := req.RemoteAddr
-	if w, ok := h.inbound.(forwardedClient); ok {
+	if w, ok := h.inbound.(proxyhooks.ClientResolver); ok {
 		address = cmp.Or(w.ForwardedClient(), address)
 	}
 	withPort, err := netip.ParseAddrPort(address)

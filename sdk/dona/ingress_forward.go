@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 )
 
@@ -47,7 +48,7 @@ const maxRecycledValues = 64
 // recycle makes x available to another request, if it was only ever used by the calling
 // goroutine. That is known only for the transport of dona proxy.
 func (x *forwarding) recycle() {
-	if _, ok := x.Context.(cancelNotifier); ok && x.out.Body == nil && !x.watched.Load() && cap(x.values) <= maxRecycledValues {
+	if _, ok := x.Context.(proxyhooks.CancelNotifier); ok && x.out.Body == nil && !x.watched.Load() && cap(x.values) <= maxRecycledValues {
 		clear(x.header)
 		clear(x.values)
 		if x.visit != nil {
@@ -65,14 +66,12 @@ func (x *forwarding) Done() <-chan struct{} {
 	return x.Context.Done()
 }
 
-// cancelNotifier is the request context of dona proxy, which reports its cancellation
-// without the allocations of context.AfterFunc.
-type cancelNotifier interface{ OnCancel(func()) }
-
-// notifying is a forwarding whose parent context is a cancelNotifier.
+// notifying is a forwarding whose parent context is a CancelNotifier.
 type notifying struct{ *forwarding }
 
-func (n notifying) OnCancel(f func()) { n.Context.(cancelNotifier).OnCancel(f) }
+var _ proxyhooks.CancelNotifier = notifying{}
+
+func (n notifying) OnCancel(f func()) { n.Context.(proxyhooks.CancelNotifier).OnCancel(f) }
 
 // traced recognizes the private context key of package httptrace.
 var traced = httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{})

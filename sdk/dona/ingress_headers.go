@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 // maxQueryParameters is the most that package url parses.
@@ -25,7 +27,7 @@ var (
 
 // prepare makes the outbound request. Its URL and header are copies.
 func (x *forwarding) prepare(in *http.Request, scheme string) error {
-	if _, ok := x.Context.(cancelNotifier); ok {
+	if _, ok := x.Context.(proxyhooks.CancelNotifier); ok {
 		x.out = *in.WithContext(notifying{x})
 	} else {
 		x.out = *in.WithContext(x)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 const (
@@ -159,7 +161,7 @@ func (p *reusePolicy) tryOut(req *http.Request, t *reuseTrial) (*http.Response, 
 
 // stillOpen reports whether the endpoint has left an idle connection open.
 func stillOpen(conn net.Conn) bool {
-	if c, ok := conn.(interface{ Quiet() bool }); ok { // from the transport of dona proxy
+	if c, ok := conn.(proxyhooks.QuietConn); ok {
 		return c.Quiet()
 	}
 	return conn != nil && conn.SetDeadline(time.Time{}) == nil // net/http closes it when the endpoint does

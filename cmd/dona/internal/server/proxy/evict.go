@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 const (
@@ -104,7 +106,7 @@ func (l *listener) displace(conn net.Conn) (admitted bool) {
 	if l.waiting.Add(1) > maxWaiting {
 		return false
 	}
-	peeker, canPeek := conn.(interface{ Quiet() bool })
+	peeker, canPeek := conn.(proxyhooks.QuietConn)
 	await(time.Now().Add(evictionWait), func() bool {
 		if admitted = l.takeSlot(); admitted || canPeek && peeker.Quiet() {
 			return admitted

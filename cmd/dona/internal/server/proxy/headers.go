@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 const requestIDHeader = "X-Request-Id"
@@ -91,6 +93,8 @@ func (s *Server) forwardedClient(r *http.Request) (client string) {
 	}
 	return client
 }
+
+var _ proxyhooks.ClientResolver = (*response)(nil)
 
 // ForwardedClient gives the ingress the client's address for the requests that it samples.
 func (w *response) ForwardedClient() string { return w.server.forwardedClient(w.request) }

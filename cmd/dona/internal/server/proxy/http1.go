@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 // pollingSocket is a socket.Conn on Linux. It reports a departed peer without being read.
@@ -250,6 +251,8 @@ type connContext struct {
 	mu       sync.Mutex
 	onCancel func()
 }
+
+var _ proxyhooks.CancelNotifier = (*connContext)(nil)
 
 // OnCancel replaces the function that is called on cancellation; nil = none. Unlike
 // context.AfterFunc, it does not allocate. f must not block.

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
 // A joined listener is an endpoint of the application's Service, so monitoring systems reach it
@@ -88,6 +90,8 @@ func (m *membership) noteRequest(r *http.Request) (fromMonitor bool) {
 	m.used.set()
 	return false
 }
+
+var _ proxyhooks.MonitorDetector = (*response)(nil)
 
 // FromMonitor tells the ingress to keep the request from the canary, and out of the rollout's evidence.
 func (w *response) FromMonitor() bool { return w.fromMonitor }
