@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
+	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
 	"github.com/dodona-project/dodona/sdk/internal/link"
 	"github.com/dodona-project/dodona/sdk/internal/name"
@@ -113,7 +114,7 @@ func (c *Client) Service(serviceName string) *Service {
 		return s
 	}
 	s = &Service{client: c, name: serviceName, ready: make(chan struct{}), fresh: make(chan struct{}), save: make(chan struct{}, 1)}
-	s.tagPrefix = tagPrefix(serviceName)
+	s.signer = sticky.NewSigner(serviceName)
 	s.changed.Store(&watchStatus{})
 	s.calls.Service, s.calls.Grace, s.calls.Publish = serviceName, c.opts.streamGrace, c.reporter.Open
 	s.calls.Unroutable = c.reporter.Unroutable

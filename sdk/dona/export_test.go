@@ -10,12 +10,7 @@ func WithRandom(f func() float64) Option { return func(o *options) { o.random = 
 func SameConnection(a, b *Client) bool { return a.hosts[0].conn == b.hosts[0].conn }
 
 // CookieKey returns the key that signs sticky cookies, or "".
-func CookieKey(s *Service) string {
-	if signer := s.cookieSigner.Load(); signer != nil {
-		return string(signer.key)
-	}
-	return ""
-}
+func CookieKey(s *Service) string { return string(s.signer.Key()) }
 
 // UpstreamTimeout returns the timeout that the service's snapshot sets.
 func UpstreamTimeout(s *Service) time.Duration { return s.ingress.Load().timeout }

@@ -8,6 +8,7 @@ import (
 	"path"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // maxEncodedHead limits how much of a compressed body is read for its first bytes.
@@ -16,8 +17,8 @@ const maxEncodedHead = 64 << 10
 // runsAsScript reports whether a response with the media type of HTML is a script that a browser
 // runs. Frameworks give generated scripts that type by default. The body remains complete.
 func runsAsScript(req *http.Request, resp *http.Response) bool {
-	isSuspect := path.Ext(req.URL.Path) == ".js" && resp.StatusCode == http.StatusOK && isHTML(resp)
-	if !isSuspect || !isRead(req) {
+	isSuspect := path.Ext(req.URL.Path) == ".js" && resp.StatusCode == http.StatusOK && reqkind.IsHTML(resp)
+	if !isSuspect || !reqkind.IsRead(req) {
 		return false
 	}
 	// A classic script with the crossorigin attribute is requested just like a module, so the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 const (
@@ -104,7 +105,7 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 			return resp, err
 		}
 		var next error
-		if hasBody(req) && !a.upload.reclaim() {
+		if reqkind.HasBody(req) && !a.upload.reclaim() {
 			if req.GetBody == nil {
 				return nil, err
 			}

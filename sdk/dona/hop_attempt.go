@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // attempt is one HTTP exchange with one endpoint. It also wraps the response body,
@@ -158,7 +159,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	a.url = *req.URL
 	a.url.Host = a.pick.Endpoint.Address
 	out.URL, out.Body = &a.url, body
-	if hasBody(req) && !inMemory(req) {
+	if reqkind.HasBody(req) && !inMemory(req) {
 		a.upload = &upload{body: body, call: &a.call, ctx: ctx}
 		if len(req.TransferEncoding) == 0 { // chunked encoding overrides ContentLength
 			a.upload.length = req.ContentLength

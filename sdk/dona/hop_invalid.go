@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // invalidRequestErrors start the errors with which net/http rejects a request. They
@@ -43,7 +45,7 @@ func (a *attempt) rootCause(err error) error {
 		if a.upload.unread() && a.req.ContentLength <= 0 {
 			req.Trailer = a.req.Trailer
 		}
-	} else if hasBody(req) {
+	} else if reqkind.HasBody(req) {
 		body, bodyErr := req.GetBody()
 		if bodyErr != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // wrap makes the attempt the body of its response.
@@ -21,7 +22,7 @@ func (a *attempt) wrap(resp *http.Response) {
 	kind := contentType(resp.Header)
 	a.isScript = runsAsScript(a.req, resp)
 	if v := a.hop.visit; v != nil {
-		v.isScript = a.isScript
+		v.IsScript = a.isScript
 	}
 	a.resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)
@@ -126,7 +127,7 @@ func (a *attempt) buffered() bool {
 // until its connection closes. Closing with an unread upload resets the connection.
 func (a *attempt) resetEndsRejection(err error) bool {
 	r := a.resp
-	return hasBody(a.req) && r.StatusCode >= http.StatusBadRequest && r.ProtoMajor == 1 &&
+	return reqkind.HasBody(a.req) && r.StatusCode >= http.StatusBadRequest && r.ProtoMajor == 1 &&
 		r.ContentLength < 0 && len(r.TransferEncoding) == 0 && errors.Is(err, syscall.ECONNRESET)
 }
 

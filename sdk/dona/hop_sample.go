@@ -11,6 +11,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // selectGraphQL decides before a GraphQL request is sent whether it is sampled, because its
@@ -56,7 +57,7 @@ func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 	h, req, status := a.hop, a.req, a.resp.StatusCode
 	kind := a.kind()
 	switch {
-	case kind.missing(a.resp):
+	case kind.Missing(a.resp):
 		s.Missing = status == http.StatusOK
 		s.ForeignAsset = h.service.isPageFile(req, kind) && !a.ownsMiss()
 	case status == http.StatusNotFound:
@@ -65,7 +66,7 @@ func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 		expectsBody := req.Method != http.MethodHead && req.Method != http.MethodOptions
 		s.Empty = complete && expectsBody && !a.received.Load()
 		s.GraphQLErrors = a.graphQL != nil && a.graphQL.HasErrors()
-		loadsPage := kind.page && isHTML(a.resp)
+		loadsPage := kind.Page && reqkind.IsHTML(a.resp)
 		s.PageWithoutSticky = loadsPage && h.visit == nil && h.anonymous()
 	case classify.Status(status) == classify.Redirect:
 		var target *url.URL
@@ -91,13 +92,13 @@ func redirectOf(req *http.Request, resp *http.Response) (kind donav1.RedirectKin
 // isAnonymousRead reports whether anybody could have sent a request, such as a scraper.
 func (h *hop) isAnonymousRead(req *http.Request) bool {
 	hasCredentials := req.Header.Get("Cookie") != "" || req.Header.Get("Authorization") != "" || req.Header.Get("X-Api-Key") != ""
-	return isRead(req) && h.anonymous() && !hasCredentials
+	return reqkind.IsRead(req) && h.anonymous() && !hasCredentials
 }
 
 // anonymous reports whether an outside client's request brought no unit of its own.
 func (h *hop) anonymous() bool {
 	if v := h.visit; v != nil {
-		return v.issued && h.request.Unit == v.unit
+		return v.Issued && h.request.Unit == v.Unit
 	}
 	return h.inbound != nil && h.request.Unit == ""
 }

@@ -127,8 +127,6 @@ func inMemory(req *http.Request) bool {
 	return req.GetBody != nil && reflect.TypeOf(req.Body) == bufferBodyType
 }
 
-func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }
-
 func closeBody(body io.Closer) {
 	if body != nil {
 		_ = body.Close()

@@ -2,90 +2,45 @@ package dona
 
 import (
 	"net/http"
-	"path"
-	"slices"
-	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
-// requestKind describes how a request relates to a browser's pages. Routing and samples share it.
-type requestKind struct {
-	// Requests that are neither, such as those of API clients, have both set to false.
-	page     bool // a browser loads a page
-	fromPage bool // an open page makes the request
-	session  bool // it continues a Socket.IO session, and is routed as if a page made it
-
-	retriable bool // another variant may be tried if the resource is missing
-	code      bool // the path names a script or a style sheet
-	isScript  bool // the latest response runs as a script, despite its media type
-}
-
-func (a *attempt) kind() requestKind {
-	k := kindOf(a.req)
-	k.isScript = a.isScript
+func (a *attempt) kind() reqkind.Kind {
+	k := reqkind.Of(a.req)
+	k.IsScript = a.isScript
 	return k
-}
-
-func kindOf(req *http.Request) (k requestKind) {
-	if mode := req.Header.Get("Sec-Fetch-Mode"); mode != "" {
-		k.page, k.fromPage = mode == "navigate", mode != "navigate"
-	} else { // browsers omit Sec-Fetch-* on plain HTTP
-		k.page = strings.HasPrefix(req.Header.Get("Accept"), "text/html")
-		k.fromPage = !k.page && (req.Referer() != "" || req.Header.Get("Origin") != "")
-	}
-	k.session = continuesSession(req.URL)
-	if k.session {
-		k.page, k.fromPage = false, true
-	}
-	k.retriable = !k.page && !hasBody(req) && isRead(req)
-	k.code = slices.Contains([]string{".js", ".mjs", ".css"}, path.Ext(req.URL.Path))
-	return k
-}
-
-func isRead(req *http.Request) bool {
-	return req.Method == "" || req.Method == http.MethodGet || req.Method == http.MethodHead
-}
-
-func isHTML(resp *http.Response) bool {
-	return strings.HasPrefix(contentType(resp.Header), "text/html")
-}
-
-// missing reports whether a variant lacks the resource. Servers of single-page applications
-// respond to any unknown path with their index page.
-func (k requestKind) missing(resp *http.Response) bool {
-	indexPage := k.code && !k.isScript && resp.StatusCode == http.StatusOK && isHTML(resp)
-	return k.retriable && (resp.StatusCode == http.StatusNotFound || indexPage)
 }
 
 // isPageFile reports whether a request is for a static file that a page refers to, and that may
 // therefore exist in only one variant. APIs serve JSON and images too, so those require a sign
 // of a page.
-func (s *Service) isPageFile(req *http.Request, kind requestKind) bool {
+func (s *Service) isPageFile(req *http.Request, kind reqkind.Kind) bool {
 	switch ext := classify.StaticExtension(req.URL.Path); {
-	case ext == "", !isRead(req):
+	case ext == "", !reqkind.IsRead(req):
 		return false
 	case ext == ".json":
-		return kind.fromPage
+		return kind.FromPage
 	}
-	return kind.code || kind.fromPage || s.sampler.sawPage.Load()
+	return kind.Code || kind.FromPage || s.sampler.sawPage.Load()
 }
 
 // followsPage reports whether a page made the request, and the visitor's last page came from
 // the variant. It is false without sticky sessions.
 func (v *visit) followsPage(variant string) bool {
-	if v == nil || len(v.tags) == 0 {
+	if v == nil || len(v.Tags) == 0 {
 		return false
 	}
-	return v.fromPage && v.tags[0] == v.tag(variant)
+	return v.FromPage && v.Tags[0] == v.Tag(variant)
 }
 
 // ownsMiss reports whether a file that a variant lacks cannot belong to another variant's page:
 // the visitor has no such page, or the other variants lack the file too.
 func (v *visit) ownsMiss(variant string) bool {
-	return v.followsPage(variant) && (len(v.tags) == 1 || v.search == foundNowhere)
+	return v.followsPage(variant) && (len(v.Tags) == 1 || v.search == foundNowhere)
 }
 
 // searchResult is the result of findResource.

@@ -6,6 +6,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
 )
 
@@ -17,7 +18,7 @@ type pageHistory struct {
 }
 
 func (p *pageHistory) of(req *http.Request) *visits.History {
-	if isRead(req) {
+	if reqkind.IsRead(req) {
 		return &p.reads
 	}
 	return &p.writes
@@ -44,7 +45,7 @@ func (a *attempt) recordHistory() {
 		return
 	}
 	symptom := classify.Status(a.resp.StatusCode)
-	success := symptom == classify.None && !a.kind().missing(a.resp)
+	success := symptom == classify.None && !a.kind().Missing(a.resp)
 	if symptom == classify.Redirect {
 		kind, _ := redirectOf(&a.out, a.resp)
 		success = kind != classify.ToItself && kind != classify.ToLocalhost

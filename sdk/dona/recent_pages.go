@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 const (
@@ -67,7 +68,7 @@ func (h *hop) pageClient(req *http.Request) uint32 {
 // page's files before its body is complete.
 func (a *attempt) notePage() {
 	h := a.hop
-	if a.resp.StatusCode != http.StatusOK || !isHTML(a.resp) || kindOf(a.req).code {
+	if a.resp.StatusCode != http.StatusOK || !reqkind.IsHTML(a.resp) || reqkind.Of(a.req).Code {
 		return
 	}
 	h.service.sampler.sawPage.Store(true)

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
 )
 
@@ -45,7 +46,7 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 	if settings == nil || h.flagged || h.triedStandby {
 		return resp, nil
 	}
-	if h.monitor || !isRead(req) || !state.sampler.selects() {
+	if h.monitor || !reqkind.IsRead(req) || !state.sampler.selects() {
 		return resp, nil
 	}
 	state.once.Do(func() {
@@ -71,7 +72,7 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 func isRepeatable(req *http.Request, exclude []string) bool {
 	extension := classify.StaticExtension(req.URL.Path)
 	isStatic := extension != "" && extension != ".json"
-	isStateful := hasBody(req) || req.Header.Get("Upgrade") != "" || isSocketIO(req.URL)
+	isStateful := reqkind.HasBody(req) || req.Header.Get("Upgrade") != "" || reqkind.IsSocketIO(req.URL)
 	if isStatic || isStateful || classify.IsHidden(req.URL.Path) {
 		return false
 	}

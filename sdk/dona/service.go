@@ -10,6 +10,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
@@ -20,13 +21,12 @@ type Service struct {
 	name    string
 	refused error // the name is wrong, or the client was closed
 
-	tagPrefix string // of sticky cookies
+	signer *sticky.Signer // of sticky cookies
 
 	current         atomic.Pointer[state]
 	guard           atomic.Pointer[canaryGuard] // nil unless there is a canary
 	attributeErrors atomic.Uint64
 	changed         atomic.Pointer[watchStatus]
-	cookieSigner    atomic.Pointer[cookieSigner]    // nil until a snapshot has one
 	ingress         atomic.Pointer[ingressSettings] // set before current
 
 	calls     flight.Set

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // standbyOnTrial returns the standby that the hosts want to compare with a failing variant.
@@ -26,8 +27,8 @@ func (h *hop) tryStandby(req *http.Request, pick *Pick) {
 	if standby == nil || h.endpoint.ID != "" || pick.Decision.Kind != KindWeight || pick.Endpoint.Variant == standby.Variant {
 		return
 	}
-	readOnly := isRead(req) && req.Header.Get("Upgrade") == ""
-	if !readOnly || s.isPageFile(req, kindOf(req)) || isSocketIO(req.URL) {
+	readOnly := reqkind.IsRead(req) && req.Header.Get("Upgrade") == ""
+	if !readOnly || s.isPageFile(req, reqkind.Of(req)) || reqkind.IsSocketIO(req.URL) {
 		return
 	}
 	trial := assignment{visitor: keyedHash(st.monitoring.key, h.request.Unit), share: uint16(standby.TrialBasisPoints), purpose: forTrial}

@@ -5,6 +5,9 @@ import (
 	"crypto/hmac"
 	"net/http"
 	"slices"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
+	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
 )
 
 // sendSticky is send for IngressConfig.Sticky. Page loads follow the current weights, and
@@ -15,19 +18,19 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 	if isGRPC(contentType(req.Header)) {
 		return h.send(base, req)
 	}
-	v.begin(h.service, req)
-	h.visit, v.affinity = v, affinity
+	v.begin(h.service, req, affinity)
+	h.visit = v
 	if h.request.Unit == "" {
-		h.request.Unit = v.unit
+		h.request.Unit = v.Unit
 	}
 	if err := h.pick(req.Context(), &v.next); err != nil {
 		closeBody(req.Body)
 		return nil, err
 	}
 	assigned := v.next.Endpoint.Variant
-	current := v.tag(assigned)
-	openPage := v.fromPage && len(v.tags) > 0
-	leavesPage := openPage && v.tags[0] != current
+	current := v.Tag(assigned)
+	openPage := v.FromPage && len(v.Tags) > 0
+	leavesPage := openPage && v.Tags[0] != current
 	if leavesPage && v.next.Decision.Kind != KindFlagTargeting {
 		v.stayWithPage(req.Context(), h)
 	}
@@ -38,19 +41,19 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 	}
 	served := current
 	if h.endpoint.Variant != assigned {
-		served = v.tag(h.endpoint.Variant)
+		served = v.Tag(h.endpoint.Variant)
 	}
-	missed := v.missing(resp)
+	missed := v.Missing(resp)
 	if missed && !h.askedStable {
 		if resp, err = h.findResource(base, req, resp, current, served); err != nil {
 			return nil, err
 		}
 	}
 	if v.dependsOnVariant(resp, h.endpoint.Variant) {
-		makePrivate(resp.Header)
+		cachecontrol.MakePrivate(resp.Header)
 	}
-	tags, changed := v.tags, v.issued
-	if !missed && !v.fromPage && (len(tags) == 0 || tags[0] != served) {
+	tags, changed := v.Tags, v.Issued
+	if !missed && !v.FromPage && (len(tags) == 0 || tags[0] != served) {
 		tags, changed = slices.Insert(without(tags, served), 0, served), true
 		if h.triedStandby { // the page gets its assets from the standby, but must not post to it
 			tags = slices.Compact([]string{current, served})
@@ -70,7 +73,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 // still serve.
 func (v *visit) stayWithPage(ctx context.Context, h *hop) {
 	first := v.next
-	if !v.revisit(ctx, h, v.tags[0], false) {
+	if !v.revisit(ctx, h, v.Tags[0], false) {
 		return
 	}
 	first.Cancel()
@@ -84,11 +87,11 @@ func (v *visit) stayWithPage(ctx context.Context, h *hop) {
 // pages. Without a record of those, as for a crawler, any variant with weight may have the page.
 func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http.Response, current, served string) (_ *http.Response, err error) {
 	v := h.visit
-	others := slices.Clone(v.tags)
-	unknown := len(v.tags) == 0 && h.request.Unit == v.unit && v.next.Decision.Kind != KindFlagTargeting
+	others := slices.Clone(v.Tags)
+	unknown := len(v.Tags) == 0 && h.request.Unit == v.Unit && v.next.Decision.Kind != KindFlagTargeting
 	if unknown {
 		for _, variant := range h.service.ingress.Load().split().weighted {
-			others = append(others, v.tag(variant))
+			others = append(others, v.Tag(variant))
 		}
 	}
 	if !slices.Contains(others, current) {
@@ -107,13 +110,13 @@ func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http
 	}
 	others = without(others, served)
 	result := foundNowhere
-	for _, tag := range others[:min(len(others), 1+maxServiceTags)] {
+	for _, tag := range others[:min(len(others), 1+sticky.MaxServiceTags)] {
 		sent := resend(tag)
-		if err != nil || !v.missing(resp) {
+		if err != nil || !v.Missing(resp) {
 			result = maybeElsewhere
 			break
 		}
-		if sent && v.tag(h.endpoint.Variant) != tag { // failover reached another variant
+		if sent && v.Tag(h.endpoint.Variant) != tag { // failover reached another variant
 			result = maybeElsewhere
 		}
 	}
@@ -130,7 +133,7 @@ func without(tags []string, tag string) []string {
 
 // revisit sets v.next to an endpoint of a tag's variant, if the variant may still serve.
 func (v *visit) revisit(ctx context.Context, h *hop, tag string, fallback bool) bool {
-	pick, ok := h.pickVariant(ctx, fallback, func(variant string) bool { return hmac.Equal([]byte(v.tag(variant)), []byte(tag)) })
+	pick, ok := h.pickVariant(ctx, fallback, func(variant string) bool { return hmac.Equal([]byte(v.Tag(variant)), []byte(tag)) })
 	if ok {
 		v.next = pick
 	}

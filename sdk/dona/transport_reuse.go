@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 const (
@@ -69,7 +70,7 @@ func newReusePolicy(idleTimeout time.Duration, newPool func(time.Duration) http.
 }
 
 func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err error) {
-	replayable := safeMethod(req.Method) && !hasBody(req)
+	replayable := safeMethod(req.Method) && !reqkind.HasBody(req)
 	e, due, passed := p.state(req.URL.Host, replayable)
 	mayBeBlocked := e.waiting.Add(1) <= maxYielding
 	defer e.waiting.Add(-1)

@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 	"sync"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // maxTLSExceptions bounds the endpoint addresses that a serviceTLS remembers.
@@ -57,7 +59,7 @@ func (s *serviceTLS) RoundTrip(req *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	// Without GetBody the body is still unread, and upload has kept it open.
-	if hasBody(req) && req.GetBody != nil {
+	if reqkind.HasBody(req) && req.GetBody != nil {
 		req = req.WithContext(req.Context())
 		if req.Body, err = req.GetBody(); err != nil {
 			return nil, err

@@ -184,13 +184,13 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		if sameOutsideChecksum(f, have.Config()) {
 			s.received = have
-			s.setCookieKey(f.GetCookieKey())
+			s.signer.SetKey(f.GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
 		full := withLastResort(have.Config(), f.GetLastResort())
 		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
-		s.setCookieKey(f.GetCookieKey())
+		s.signer.SetKey(f.GetCookieKey())
 		f = full
 	}
 	next, err := s.receive(f)
@@ -209,7 +209,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		if sameOutsideChecksum(next.Config(), have.Config()) {
 			s.received = have // the same: one copy is enough
-			s.setCookieKey(next.Config().GetCookieKey())
+			s.signer.SetKey(next.Config().GetCookieKey())
 			s.use(s.held.program, h)
 			return true, nil
 		}
@@ -222,7 +222,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		return false, nil
 	}
 	s.held = held{snapshot: next, program: program, where: "host " + h.address}
-	s.setCookieKey(next.Config().GetCookieKey())
+	s.signer.SetKey(next.Config().GetCookieKey())
 	s.use(program, h)
 	s.saveSoon()
 	return true, nil
@@ -233,12 +233,6 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
 	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
 	return sameForIngress && proto.Equal(a.GetLastResort(), b.GetLastResort())
-}
-
-func (s *Service) setCookieKey(key []byte) {
-	if len(key) > 0 {
-		s.cookieSigner.Store(&cookieSigner{key: key})
-	}
 }
 
 // compile prepares a snapshot for this caller. Only the watch calls it.
@@ -370,7 +364,7 @@ func (s *Service) load() error {
 	if err != nil {
 		return fmt.Errorf("snapshot file %s: %w", kept.File, err)
 	}
-	s.setCookieKey(kept.Snapshot.Config().GetCookieKey())
+	s.signer.SetKey(kept.Snapshot.Config().GetCookieKey())
 	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File}
 	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved})
 	s.useStale()

@@ -1,4 +1,4 @@
-package dona
+package sticky
 
 import (
 	"math/rand/v2"
@@ -16,20 +16,18 @@ func TestStickyFieldsKeepTheirFormat(t *testing.T) {
 		tag  = "4b5e57f69db0d4a5f252eab4386a" // as release 0.4.0 computes them
 		pin  = "r4b5e57f6-1gm40sl-1gc2yg-8a3ea9ee3a27514830f9"
 	)
-	s := &Service{name: "web", tagPrefix: tagPrefix("web")}
-	s.setCookieKey([]byte("key"))
-	s.ingress.Store(&ingressSettings{})
-	var v visit
+	s := NewSigner("web")
+	s.SetKey([]byte("key"))
+	var c Cookie
 	for _, cookie := range []string{unit, unit + "." + tag + ".other"} { // the second reuses the HMAC
 		req := httptest.NewRequest(http.MethodGet, "/", nil)
-		req.Header.Set("Cookie", "a=b; "+stickyCookie+"=junk; "+stickyCookie+"="+cookie)
-		v.begin(s, req)
-		v.affinity = true
-		v.pin(Endpoint{ID: "web-1", Variant: "v1"})
-		if got := v.tag("v1"); got != tag || !slices.Equal(v.pins, []string{pin}) {
-			t.Errorf("got the tag %s and the pins %q", got, v.pins)
+		req.Header.Set("Cookie", "a=b; "+cookieName+"=junk; "+cookieName+"="+cookie)
+		c.Parse(s, req.Header)
+		c.SetPin("v1", "web-1")
+		if got := c.Tag("v1"); got != tag || !slices.Equal(c.pins, []string{pin}) {
+			t.Errorf("got the tag %s and the pins %q", got, c.pins)
 		}
-		if v.issued || v.tag("v2") == tag {
+		if c.Issued || c.Tag("v2") == tag {
 			t.Errorf("%s: the unit was replaced, or two variants share a tag", cookie)
 		}
 	}
@@ -37,7 +35,7 @@ func TestStickyFieldsKeepTheirFormat(t *testing.T) {
 
 func TestStickyValueAgreesWithNetHTTP(t *testing.T) {
 	const unit = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
-	pieces := []string{stickyCookie, stickyCookie + "=", stickyCookie + "=" + unit, unit, ".", "=", ";", "; ", " ", "\t", `"`, `\`, "a", "b.c", ",", "é", "\x7f"}
+	pieces := []string{cookieName, cookieName + "=", cookieName + "=" + unit, unit, ".", "=", ";", "; ", " ", "\t", `"`, `\`, "a", "b.c", ",", "é", "\x7f"}
 	rng := rand.New(rand.NewPCG(1, 2))
 	found := 0
 	for range 20_000 {
@@ -50,13 +48,13 @@ func TestStickyValueAgreesWithNetHTTP(t *testing.T) {
 			req.Header.Add("Cookie", line)
 		}
 		want := ""
-		for _, cookie := range slices.Backward(req.CookiesNamed(stickyCookie)) {
+		for _, cookie := range slices.Backward(req.CookiesNamed(cookieName)) {
 			if first, _, _ := strings.Cut(cookie.Value, "."); len(first) == unitLength {
 				want = cookie.Value
 				found++
 			}
 		}
-		if got := stickyValue(req.Header); got != want {
+		if got := cookieValue(req.Header); got != want {
 			t.Fatalf("%q: got %q, want %q", req.Header["Cookie"], got, want)
 		}
 	}
