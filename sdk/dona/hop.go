@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
@@ -37,7 +38,18 @@ func (e *RequestError) Error() string { return e.Err.Error() }
 // Unwrap returns the underlying error.
 func (e *RequestError) Unwrap() error { return e.Err }
 
-// hop sends one HTTP request to a service, with failover.
+// hop sends one HTTP request to a service. The request passes these steps in order:
+//
+//  1. pick selects an endpoint by residency, flags and weights.
+//  2. stayWithPage moves the request of an open page to that page's variant.
+//  3. avoidCanary moves a monitor's request, or tryStandby moves a share of the reads.
+//  4. tryEndpoints sends it, with failover.
+//  5. secondOpinion sends stable a copy if the canary's response has a symptom.
+//  6. findResource repeats it on the visitor's other variants if the resource is missing.
+//  7. updateCookie records the variant and the endpoint.
+//
+// send has steps 1, 3 and 4. sendObserved adds step 5 for an ingress, and sendSticky adds the
+// rest. Each attempt has one [purpose.Purpose], which determines the later steps that apply.
 type hop struct {
 	service *Service
 	request Request
@@ -47,16 +59,12 @@ type hop struct {
 	visit   *visit                    // set by sendSticky, which makes the first pick
 
 	serviceTimeout, noUploadTimeout bool // as in IngressConfig
-	monitor                         bool // a scrape or a probe
 
-	// Results of send.
-	endpoint     Endpoint // of the last attempt
-	attempts     int
-	triedStandby bool
-	flagged      bool // a flag selected the endpoint
-	compared     bool // a rollout's traffic split did
-	askedStable  bool // for a second opinion
-	exhausted    bool // the last attempt failed because the caller lacks a resource
+	// The state of the latest attempt.
+	purpose   purpose.Purpose
+	exhausted bool // it failed because the caller lacks a resource
+	endpoint  Endpoint
+	attempts  int
 }
 
 // send forwards the request. One that fails in the caller counts against no endpoint, so it
@@ -86,14 +94,15 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 	if h.serviceTimeout {
 		h.timeout = cmp.Or(h.service.ingress.Load().timeout, h.timeout)
 	}
-	if h.monitor {
+	switch h.purpose {
+	case purpose.Monitor:
 		h.avoidCanary(req, &a.pick)
-	} else {
+	case purpose.Routed:
 		h.tryStandby(req, &a.pick)
 	}
 	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint
-		h.flagged, h.compared = a.pick.Decision.Flag != "", a.pick.assigned.purpose == forComparison
+		h.purpose = h.purpose.ForPick(a.pick.Decision.Flag != "", a.pick.assigned.use == forComparison)
 		h.attempts++
 		h.exhausted = false
 		resp, retry, err := a.send(base, body)

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
@@ -29,6 +30,7 @@ type attempt struct {
 	pick Pick
 	call flight.Call
 
+	purpose      purpose.Purpose
 	ctx          attemptContext          // used if the request's context is a CancelNotifier
 	cancel       context.CancelCauseFunc // used otherwise, if the attempt can be aborted
 	upload       *upload                 // nil without a body, or with one in memory
@@ -36,7 +38,6 @@ type attempt struct {
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
 	received     atomic.Bool       // part of the response body has arrived
-	isCopy       bool              // it is a second opinion, which does not count as traffic
 	isScript     bool              // the response has the media type of HTML, but runs as a script
 	refused      bool              // the endpoint refused the connection
 	reached      bool              // the endpoint accepted the request, but sent no valid response
@@ -70,6 +71,7 @@ func (a *attempt) recycle() {
 // send makes the attempt. retry reports whether the request, apart from its body,
 // may be sent to another endpoint.
 func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.Response, retry bool, err error) {
+	a.purpose = a.hop.purpose
 	out := a.outgoing(body)
 	a.hop.service.calls.Begin(&a.call)
 	if resp, err = base.RoundTrip(out); err == nil {
@@ -225,10 +227,10 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	if !first {
 		return result
 	}
-	if a.isCopy || a.hop.monitor {
-		a.pick.Cancel()
-	} else {
+	if a.purpose.Allows(purpose.ReportOutcome) {
 		a.report(result, a.sample(how == flight.Completed))
+	} else {
+		a.pick.Cancel()
 	}
 	return result
 }

@@ -27,7 +27,7 @@ func (a *attempt) wrap(resp *http.Response) {
 	a.resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)
 	resp.Body = a
-	if a.pick.assigned.purpose != notSampled {
+	if a.pick.assigned.use != notSampled {
 		a.notePage()
 	}
 	if a.graphQL != nil {

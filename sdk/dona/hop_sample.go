@@ -17,11 +17,11 @@ import (
 // selectGraphQL decides before a GraphQL request is sent whether it is sampled, because its
 // response must then be readable.
 func (a *attempt) selectGraphQL() {
-	if a.pick.assigned.purpose == notSampled || a.method != "" || !graphql.IsRequest(a.req) {
+	if a.pick.assigned.use == notSampled || a.method != "" || !graphql.IsRequest(a.req) {
 		return
 	}
 	if !a.hop.service.sampler.selects() {
-		a.pick.assigned.purpose = notSampled
+		a.pick.assigned.use = notSampled
 		return
 	}
 	a.graphQL = new(graphql.Response)

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/internal/name"
 )
 
@@ -142,7 +143,9 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 	x.Context, x.result = r.Context(), result
 	x.hop.service, x.hop.timeout, x.hop.failure, x.hop.inbound = upstream.service, i.config.Timeout, i.config.Failure, w
 	x.hop.serviceTimeout, x.hop.noUploadTimeout = i.config.ServiceTimeout, i.config.NoUploadTimeout
-	x.hop.monitor = fromMonitor(w)
+	if fromMonitor(w) {
+		x.hop.purpose = purpose.Monitor
+	}
 	if i.config.Request != nil {
 		x.hop.request = i.config.Request(r)
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
@@ -59,6 +60,16 @@ type heldMiss struct {
 	sample report.Sample
 }
 
+// misrouted reports whether the response lacks a resource that may belong to another variant's page.
+func (a *attempt) misrouted() bool {
+	v := a.hop.visit
+	if v == nil || a.resp == nil || !v.Missing(a.resp) {
+		return false
+	}
+	pageUnknown := a.purpose == purpose.BlindSearch || v.Issued && v.FromPage
+	return pageUnknown || v.HasOtherTag(a.pick.Endpoint.Variant)
+}
+
 // report ends the pick of an attempt, unless its outcome says nothing about its variant.
 func (a *attempt) report(result flight.Result, sample report.Sample) {
 	v, variant := a.hop.visit, a.pick.Endpoint.Variant
@@ -66,12 +77,12 @@ func (a *attempt) report(result flight.Result, sample report.Sample) {
 		a.pick.Cancel()
 		return
 	}
-	if v == nil || !v.misrouted(a.resp, variant) {
+	if !a.misrouted() {
 		a.pick.report(result, sample)
 		return
 	}
 	// The compare gate must see a missing route even if another variant then serves it.
-	counts := sample.Selected && a.pick.assigned.purpose != forOtherGate
+	counts := sample.Selected && a.pick.assigned.use != forOtherGate
 	switch {
 	case counts && !sample.ForeignAsset:
 		a.pick.report(result, sample)

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
 )
@@ -43,10 +44,10 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 		return nil, err
 	}
 	state, settings := &h.service.rehearsal, h.service.ingress.Load().rehearsal
-	if settings == nil || h.flagged || h.triedStandby {
+	if settings == nil || !h.purpose.Allows(purpose.RememberPage) {
 		return resp, nil
 	}
-	if h.monitor || !reqkind.IsRead(req) || !state.sampler.selects() {
+	if !reqkind.IsRead(req) || !state.sampler.selects() {
 		return resp, nil
 	}
 	state.once.Do(func() {

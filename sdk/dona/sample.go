@@ -22,32 +22,32 @@ type assignment struct {
 	share    uint16 // the canary's, in basis points; 0 = the request is not being compared
 	pinned   bool   // the request stayed with the variant of its page instead
 	openPage bool   // it would have, if that had been another variant
-	purpose  samplePurpose
+	use      sampleUse
 }
 
-type samplePurpose uint8
+type sampleUse uint8
 
 const (
-	notSampled    samplePurpose = iota
-	forComparison               // of the canary with stable
-	forTrial                    // of a standby; the share is the standby's
-	forMonitoring               // while no variants are being compared
-	forOtherGate                // like forMonitoring, while a gate without samples evaluates the canary
+	notSampled    sampleUse = iota
+	forComparison           // of the canary with stable
+	forTrial                // of a standby; the share is the standby's
+	forMonitoring           // while no variants are being compared
+	forOtherGate            // like forMonitoring, while a gate without samples evaluates the canary
 )
 
 // monitoring is a snapshot's request for samples of the calls that are not being compared.
 type monitoring struct {
-	key     uint64 // a hash of VariantWeight.visitor_key
-	purpose samplePurpose
+	key uint64 // a hash of VariantWeight.visitor_key
+	use sampleUse
 }
 
 func monitoringOf(weights []*donav1.VariantWeight) monitoring {
 	if len(weights) == 0 || weights[0].VisitorKey == "" {
 		return monitoring{}
 	}
-	m := monitoring{key: hash.Sum(hash.Offset, weights[0].VisitorKey), purpose: forMonitoring}
+	m := monitoring{key: hash.Sum(hash.Offset, weights[0].VisitorKey), use: forMonitoring}
 	if slices.ContainsFunc(weights, hasOtherGate) {
-		m.purpose = forOtherGate
+		m.use = forOtherGate
 	}
 	return m
 }
@@ -59,9 +59,9 @@ func hasOtherGate(w *donav1.VariantWeight) bool {
 
 // assign returns the assignment of a request that had the given chance of reaching the canary.
 func (m monitoring) assign(sampleKey uint64, share uint16, unit string) assignment {
-	a := assignment{client: keyedHash(sampleKey, unit), visitor: keyedHash(m.key, unit), share: share, purpose: m.purpose}
+	a := assignment{client: keyedHash(sampleKey, unit), visitor: keyedHash(m.key, unit), share: share, use: m.use}
 	if share != 0 {
-		a.purpose = forComparison
+		a.use = forComparison
 	}
 	return a
 }
@@ -92,7 +92,7 @@ func (s *sampler) selects() bool {
 
 // sample returns the zero Sample unless the call is selected.
 func (p *Pick) sample(route string) report.Sample {
-	if p.assigned.purpose == notSampled || !p.service.sampler.selects() {
+	if p.assigned.use == notSampled || !p.service.sampler.selects() {
 		return report.Sample{}
 	}
 	return p.assigned.sample(route)
@@ -101,6 +101,6 @@ func (p *Pick) sample(route string) report.Sample {
 func (a assignment) sample(route string) report.Sample {
 	return report.Sample{
 		Selected: true, Share: a.share, Client: a.client, Visitor: a.visitor,
-		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.purpose == forTrial, Route: route,
+		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.use == forTrial, Route: route,
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 )
 
 // copyTimeout is how long a visitor waits for the headers of stable's response to a copy.
@@ -37,7 +38,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		s.client.reporter.Opinion(s.name, settings.CanaryVariant, version, o)
 	}
 	switch {
-	case !h.compared:
+	case !h.purpose.Allows(purpose.ThenOpinion):
 		return resp
 	case succeeded(resp):
 		report(&donav1.RouteOpinions{Normal: 1})
@@ -53,7 +54,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	if !found {
 		return resp
 	}
-	h.askedStable = true
+	h.purpose = purpose.Opinion
 	other, err := h.sendCopy(base, req, pick)
 	switch {
 	case req.Context().Err() != nil: // the visitor has left
@@ -79,7 +80,7 @@ func (h *hop) sendCopy(base http.RoundTripper, req *http.Request, pick Pick) (*h
 	ctx, cancel := context.WithCancel(req.Context())
 	defer time.AfterFunc(copyTimeout, cancel).Stop()
 	a := newAttempt(h, req.WithContext(ctx))
-	a.pick, a.isCopy = pick, true
+	a.pick = pick
 	resp, _, err := a.send(base, req.Body)
 	if err != nil {
 		cancel()

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
@@ -24,21 +25,22 @@ func (h *hop) tryStandby(req *http.Request, pick *Pick) {
 	s := h.service
 	st := s.current.Load()
 	standby := st.trial
-	if standby == nil || h.endpoint.ID != "" || pick.Decision.Kind != KindWeight || pick.Endpoint.Variant == standby.Variant {
+	if standby == nil || pick.Decision.Kind != KindWeight || pick.Endpoint.Variant == standby.Variant {
 		return
 	}
 	readOnly := reqkind.IsRead(req) && req.Header.Get("Upgrade") == ""
 	if !readOnly || s.isPageFile(req, reqkind.Of(req)) || reqkind.IsSocketIO(req.URL) {
 		return
 	}
-	trial := assignment{visitor: keyedHash(st.monitoring.key, h.request.Unit), share: uint16(standby.TrialBasisPoints), purpose: forTrial}
+	trial := assignment{visitor: keyedHash(st.monitoring.key, h.request.Unit), share: uint16(standby.TrialBasisPoints), use: forTrial}
 	if rand.Uint32N(10_000) < standby.TrialBasisPoints {
 		other, ok := h.pickVariant(req.Context(), false, func(variant string) bool { return variant == standby.Variant })
 		if !ok {
 			return
 		}
 		pick.Cancel()
-		*pick, h.triedStandby = other, true
+		*pick = other
+		h.purpose = purpose.Trial
 	}
 	pick.assigned = trial
 }

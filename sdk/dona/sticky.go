@@ -18,23 +18,15 @@ type visit struct {
 	affinity bool   // the visitor keeps its endpoint
 	kept     string // the ID of the endpoint that a pin selected
 
-	next      Pick // for hop.send to use
-	searching bool // the request is being tried on variants that it was not assigned to
-	search    searchResult
-	held      *heldMiss
+	next   Pick // for hop.send to use
+	search searchResult
+	held   *heldMiss
 }
 
 // begin replaces v with the state of a new request.
 func (v *visit) begin(service *Service, req *http.Request, affinity bool) {
 	*v = visit{service: service, Kind: reqkind.Of(req), affinity: affinity}
 	v.Parse(service.signer, req.Header)
-}
-
-// misrouted reports whether a response must not count for or against its variant, because
-// the missing resource may belong to another variant's page.
-func (v *visit) misrouted(resp *http.Response, variant string) bool {
-	return resp != nil && v.Missing(resp) &&
-		(v.searching || v.Issued && v.FromPage || v.HasOtherTag(variant))
 }
 
 // setCookie adds the cookie to the response to the outbound request req, and keeps that

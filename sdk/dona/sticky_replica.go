@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/dodona-project/dodona/sdk/dona/decide"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 )
 
 func (v *visit) keepsReplica() bool { return v.affinity && !v.service.ingress.Load().hashesAttribute }
@@ -19,8 +20,13 @@ func (v *visit) keepReplica(p *decide.Program, res *decide.Result) {
 	}
 }
 
-// pin records the endpoint that responded, and reports whether that changes the cookie.
-func (v *visit) pin(e Endpoint) bool {
+// pinEndpoint records the endpoint that responded, and reports whether that changes the cookie.
+func (h *hop) pinEndpoint(req *http.Request) bool {
+	// Images and scripts load in parallel, and their pins would overwrite that of a session.
+	if !h.purpose.Allows(purpose.PinEndpoint) || req.Header.Get("Sec-Fetch-Mode") == "no-cors" {
+		return false
+	}
+	v, e := h.visit, &h.endpoint
 	return v.keepsReplica() && e.ID != v.kept && v.SetPin(e.Variant, e.ID)
 }
 

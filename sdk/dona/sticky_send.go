@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
-	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 )
 
 // sendSticky is send for IngressConfig.Sticky. Page loads follow the current weights, and
@@ -44,7 +44,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 		served = v.Tag(h.endpoint.Variant)
 	}
 	missed := v.Missing(resp)
-	if missed && !h.askedStable {
+	if missed && h.purpose.Allows(purpose.ThenSearch) {
 		if resp, err = h.findResource(base, req, resp, current, served); err != nil {
 			return nil, err
 		}
@@ -52,21 +52,27 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 	if v.dependsOnVariant(resp, h.endpoint.Variant) {
 		cachecontrol.MakePrivate(resp.Header)
 	}
+	h.updateCookie(req, resp, current, served, missed)
+	return resp, nil
+}
+
+// updateCookie records the variant and the endpoint that responded, unless they lacked the resource.
+// current and served are the tags of the assigned variant and of the one that responded.
+func (h *hop) updateCookie(req *http.Request, resp *http.Response, current, served string, missed bool) {
+	v := h.visit
 	tags, changed := v.Tags, v.Issued
 	if !missed && !v.FromPage && (len(tags) == 0 || tags[0] != served) {
 		tags, changed = slices.Insert(without(tags, served), 0, served), true
-		if h.triedStandby { // the page gets its assets from the standby, but must not post to it
+		if h.purpose == purpose.Trial { // the page gets its assets from the standby, but must not post to it
 			tags = slices.Compact([]string{current, served})
 		}
 	}
-	// Images and scripts load in parallel, and their pins would overwrite that of a session.
-	if !missed && !h.triedStandby && req.Header.Get("Sec-Fetch-Mode") != "no-cors" && v.pin(h.endpoint) {
+	if !missed && h.pinEndpoint(req) {
 		changed = true
 	}
 	if changed && !v.sharedAsset(resp) {
 		v.setCookie(req, resp, tags)
 	}
-	return resp, nil
 }
 
 // stayWithPage replaces v.next with a pick in the variant of the visitor's last page, if that may
@@ -81,50 +87,6 @@ func (v *visit) stayWithPage(ctx context.Context, h *hop) {
 	// open pages from only one side of the comparison.
 	v.next.assigned = first.assigned
 	v.next.assigned.pinned = true
-}
-
-// findResource repeats a request whose resource is missing on the variants of the visitor's other
-// pages. Without a record of those, as for a crawler, any variant with weight may have the page.
-func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http.Response, current, served string) (_ *http.Response, err error) {
-	v := h.visit
-	others := slices.Clone(v.Tags)
-	unknown := len(v.Tags) == 0 && h.request.Unit == v.Unit && v.next.Decision.Kind != KindFlagTargeting
-	if unknown {
-		for _, variant := range h.service.ingress.Load().split().weighted {
-			others = append(others, v.Tag(variant))
-		}
-	}
-	if !slices.Contains(others, current) {
-		others = append(others, current)
-	}
-	resend := func(tag string) (sent bool) {
-		if !v.revisit(req.Context(), h, tag, true) {
-			return false
-		}
-		if err == nil {
-			closeBody(resp.Body)
-		}
-		h.attempts, v.searching = 0, unknown
-		resp, err = h.send(base, req) //nolint:bodyclose // the next call or the caller closes it
-		return true
-	}
-	others = without(others, served)
-	result := foundNowhere
-	for _, tag := range others[:min(len(others), 1+sticky.MaxServiceTags)] {
-		sent := resend(tag)
-		if err != nil || !v.Missing(resp) {
-			result = maybeElsewhere
-			break
-		}
-		if sent && v.Tag(h.endpoint.Variant) != tag { // failover reached another variant
-			result = maybeElsewhere
-		}
-	}
-	v.endSearch(result)
-	if unknown && (err != nil || resp.StatusCode >= http.StatusInternalServerError) {
-		resend(served) // a failing canary must not affect the visitors of other variants
-	}
-	return resp, err
 }
 
 func without(tags []string, tag string) []string {
