@@ -21,6 +21,7 @@ type ingressSettings struct {
 type trafficSplit struct {
 	sole     string   // the variant of all new visitors; empty if there are several, or during a rollout
 	weighted []string // the variants with a share of the traffic
+	replaced []string // the variants that serve only pages from before a promotion
 	standby  bool     // open pages may still use another variant
 }
 
@@ -41,6 +42,10 @@ func splitOf(config *donav1.ConfigSnapshot, p *decide.Program) *trafficSplit {
 	var split trafficSplit
 	var serving []string
 	for _, e := range config.Endpoints {
+		isIdle := p.Withdrawn(e.Variant) || weights[e.Variant].GetStandby()
+		if isIdle && !inRollout(config.Weights, e.Variant) && !slices.Contains(split.replaced, e.Variant) {
+			split.replaced = append(split.replaced, e.Variant)
+		}
 		switch w := weights[e.Variant]; {
 		case p.Withdrawn(e.Variant), slices.Contains(serving, e.Variant):
 		case len(weights) == 0, w.GetWeight() > 0, w.GetBasisPoints() > 0:
@@ -55,4 +60,12 @@ func splitOf(config *donav1.ConfigSnapshot, p *decide.Program) *trafficSplit {
 		split.sole = serving[0]
 	}
 	return &split
+}
+
+// inRollout reports whether a variant is the canary or the stable variant of a running rollout.
+func inRollout(weights []*donav1.VariantWeight, variant string) bool {
+	if len(weights) < 2 || !weights[0].UnderAnalysis {
+		return false
+	}
+	return variant == weights[0].Variant || variant == weights[1].Variant
 }

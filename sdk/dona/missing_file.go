@@ -32,10 +32,7 @@ func (s *Service) isPageFile(req *http.Request, kind reqkind.Kind) bool {
 // followsPage reports whether a page made the request, and the visitor's last page came from
 // the variant. It is false without sticky sessions.
 func (v *visit) followsPage(variant string) bool {
-	if v == nil || len(v.Tags) == 0 {
-		return false
-	}
-	return v.FromPage && v.Tags[0] == v.Tag(variant)
+	return v != nil && v.FromPage && v.lastPageFrom(variant)
 }
 
 // ownsMiss reports whether a file that a variant lacks cannot belong to another variant's page:

@@ -11,16 +11,7 @@ import (
 // pages. Without a record of those, as for a crawler, any variant with weight may have the page.
 func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http.Response, current, served string) (_ *http.Response, err error) {
 	v := h.visit
-	others := slices.Clone(v.Tags)
 	unknown := len(v.Tags) == 0 && h.request.Unit == v.Unit && v.next.Decision.Kind != KindFlagTargeting
-	if unknown {
-		for _, variant := range h.service.ingress.Load().split().weighted {
-			others = append(others, v.Tag(variant))
-		}
-	}
-	if !slices.Contains(others, current) {
-		others = append(others, current)
-	}
 	resend := func(tag string) (sent bool) {
 		if !v.revisit(req.Context(), h, tag, true) {
 			return false
@@ -33,7 +24,7 @@ func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http
 		resp, err = h.send(base, req) //nolint:bodyclose // the next call or the caller closes it
 		return true
 	}
-	others = without(others, served)
+	others := without(v.tagsToSearch(req, current, unknown), served)
 	result := foundNowhere
 	for _, tag := range others[:min(len(others), 1+sticky.MaxServiceTags)] {
 		sent := resend(tag)
@@ -50,4 +41,31 @@ func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http
 		resend(served) // a failing canary must not affect the visitors of other variants
 	}
 	return resp, err
+}
+
+// tagsToSearch returns the tags of the variants that may be asked for a missing resource.
+func (v *visit) tagsToSearch(req *http.Request, current string, unknown bool) []string {
+	split := v.service.ingress.Load().split()
+	tags := slices.Clone(v.Tags)
+	switch {
+	case unknown:
+		for _, variant := range split.weighted {
+			tags = append(tags, v.Tag(variant))
+		}
+	case !v.service.isPageFile(req, v.Kind):
+		// A newer version may have removed the route on purpose, as a security fix.
+		for _, variant := range split.replaced {
+			if !v.lastPageFrom(variant) {
+				tags = without(tags, v.Tag(variant))
+			}
+		}
+	}
+	if !slices.Contains(tags, current) {
+		tags = append(tags, current)
+	}
+	return tags
+}
+
+func (v *visit) lastPageFrom(variant string) bool {
+	return len(v.Tags) > 0 && v.Tags[0] == v.Tag(variant)
 }
