@@ -182,7 +182,7 @@ func (a *attempt) Abort(cause error) {
 	case a.hop.inbound == nil:
 		go closeBody(a.upload)
 	case errors.Is(cause, ErrUploadStalled):
-		_ = http.NewResponseController(a.hop.inbound).SetReadDeadline(time.Unix(1, 0))
+		a.hop.interruptUpload()
 	}
 }
 

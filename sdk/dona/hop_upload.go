@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
@@ -117,6 +118,11 @@ func (u *upload) failure() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.err
+}
+
+// interruptUpload fails the pending read of an outside client's request body.
+func (h *hop) interruptUpload() {
+	_ = http.NewResponseController(h.inbound).SetReadDeadline(time.Unix(1, 0))
 }
 
 var bufferBodyType = reflect.TypeOf(io.NopCloser(&strings.Reader{}))

@@ -50,7 +50,7 @@ const (
 	maybeElsewhere              // another variant has it, or did not respond
 )
 
-// heldMiss is a sampled miss whose report waits for the result of findResource.
+// heldMiss is a miss whose report waits for the result of findResource.
 type heldMiss struct {
 	pick   Pick
 	result flight.Result
@@ -72,6 +72,10 @@ func (a *attempt) report(result flight.Result, sample report.Sample) {
 	v, variant := a.hop.visit, a.pick.Endpoint.Variant
 	if v.lostSession(a.resp, variant) {
 		a.pick.Cancel()
+		return
+	}
+	if a.foreignAction() {
+		a.reportForeignAction(result, sample)
 		return
 	}
 	if !a.misrouted() {

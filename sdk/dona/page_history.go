@@ -44,6 +44,9 @@ func (a *attempt) recordHistory() {
 	if !learns || a.method != "" || !s.history.sampler.selects() {
 		return
 	}
+	if a.foreignAction() {
+		return
+	}
 	symptom := classify.Status(a.resp.StatusCode)
 	success := symptom == classify.None && !a.kind().Missing(a.resp)
 	if symptom == classify.Redirect {

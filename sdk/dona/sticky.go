@@ -21,6 +21,7 @@ type visit struct {
 	next   Pick // for hop.send to use
 	search searchResult
 	held   *heldMiss
+	action []byte // the body of a server action that may be repeated
 }
 
 // begin replaces v with the state of a new request.

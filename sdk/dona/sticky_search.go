@@ -13,12 +13,13 @@ func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http
 	v := h.visit
 	unknown := len(v.Tags) == 0 && h.request.Unit == v.Unit && v.next.Decision.Kind != KindFlagTargeting
 	resend := func(tag string) (sent bool) {
-		if !v.revisit(req.Context(), h, tag, true) {
+		if !v.revisit(req.Context(), h, tag, v.action == nil) { // a write goes only where an open page could send it
 			return false
 		}
 		if err == nil {
 			closeBody(resp.Body)
 		}
+		v.rewindAction(req)
 		h.attempts = 0
 		h.purpose = h.purpose.ForSearch(unknown)
 		resp, err = h.send(base, req) //nolint:bodyclose // the next call or the caller closes it
@@ -28,7 +29,7 @@ func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http
 	result := foundNowhere
 	for _, tag := range others[:min(len(others), 1+sticky.MaxServiceTags)] {
 		sent := resend(tag)
-		if err != nil || !v.Missing(resp) {
+		if err != nil || !v.lacks(resp) {
 			result = maybeElsewhere
 			break
 		}
@@ -52,6 +53,7 @@ func (v *visit) tagsToSearch(req *http.Request, current string, unknown bool) []
 		for _, variant := range split.weighted {
 			tags = append(tags, v.Tag(variant))
 		}
+	case v.action != nil: // only a page of its own variant has its ID
 	case !v.service.isPageFile(req, v.Kind):
 		// A newer version may have removed the route on purpose, as a security fix.
 		for _, variant := range split.replaced {

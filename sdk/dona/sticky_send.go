@@ -35,6 +35,10 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 		v.stayWithPage(req.Context(), h)
 	}
 	v.next.assigned.openPage = openPage
+	if err := h.keepAction(req); err != nil {
+		v.next.Cancel()
+		return nil, err
+	}
 	resp, err := h.sendObserved(base, req)
 	if err != nil {
 		return nil, err
@@ -43,7 +47,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 	if h.endpoint.Variant != assigned {
 		served = v.Tag(h.endpoint.Variant)
 	}
-	missed := v.Missing(resp)
+	missed := v.lacks(resp)
 	if missed && h.purpose.Allows(purpose.ThenSearch) {
 		if resp, err = h.findResource(base, req, resp, current, served); err != nil {
 			return nil, err
