@@ -29,7 +29,7 @@ func (s *Service) apply(program *decide.Program) {
 			ids[program.Endpoint(i).ID] = true
 		}
 	}
-	s.calls.Update(ids, program.Withdrawn)
+	s.calls.Update(ids, program.Withdrawn, s.held.snapshot.Config().GetPreview().GetVariant())
 	s.outliers.retain(program)
 	st := &state{program: program, trial: standbyOnTrial(s.held.snapshot.Config())}
 	s.routeBy(st)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
@@ -50,15 +51,17 @@ func (e *RequestError) Unwrap() error { return e.Err }
 //
 // send has steps 1, 3 and 4. sendObserved adds step 5 for an ingress, and sendSticky adds the
 // rest. Each attempt has one [purpose.Purpose], which determines the later steps that apply.
+// A preview has only step 4, among the endpoints that pickPreview selects.
 type hop struct {
 	service *Service
 	request Request
 	timeout time.Duration             // upstream timeout; 0 = none
 	failure func(*http.Response) bool // nil = default classification
 	inbound http.ResponseWriter       // set when proxying for an outside client
-	visit   *visit                    // set by sendSticky, which makes the first pick
+	visit   *visit                    // set by sendSticky and sendPreview, which make the first pick
 
-	serviceTimeout, noUploadTimeout bool // as in IngressConfig
+	previewToken                    string // not verified
+	serviceTimeout, noUploadTimeout bool   // as in IngressConfig
 
 	// The state of the latest attempt.
 	purpose   purpose.Purpose
@@ -72,7 +75,7 @@ type hop struct {
 func (h *hop) send(base http.RoundTripper, req *http.Request) (*http.Response, error) {
 	h.exhausted = false
 	resp, err := h.tryEndpoints(base, req)
-	if h.exhausted {
+	if h.exhausted && h.purpose.Allows(purpose.ReportActivity) {
 		h.service.client.reporter.Unroutable(h.service.name)
 	}
 	return resp, err
@@ -137,6 +140,10 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 func (h *hop) nextAttempt(failed *attempt) (a *attempt, err error) {
 	h.request.Tried = append(slices.Clip(h.request.Tried), h.endpoint.ID) // the list is the caller's
 	a = newAttempt(h, failed.req)
+	if h.purpose == purpose.Preview {
+		a.pick, err = h.pickPreview(a.req.Context())
+		return a, err
+	}
 	a.pick, err = h.service.failover(a.req.Context(), h.request, failed.pick.Decision, h.attempts == maxAttempts-1)
 	return a, err
 }
@@ -147,36 +154,46 @@ func (h *hop) pick(ctx context.Context, pick *Pick) error {
 	if !errors.Is(err, ErrNoData) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, firstSnapshot)
-	defer cancel()
-	if err := h.service.Ready(ctx); err != nil {
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			h.service.client.reporter.Unroutable(h.service.name)
-		}
+	if err := h.awaitSnapshot(ctx); err != nil {
 		return err
 	}
 	return h.service.pickInto(ctx, &h.request, pick, h.visit)
+}
+
+func (h *hop) awaitSnapshot(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, firstSnapshot)
+	defer cancel()
+	err := h.service.Ready(ctx)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		h.service.client.reporter.Unroutable(h.service.name)
+	}
+	return err
 }
 
 // pickVariant picks an endpoint of the variant that matches, as [decide.Program.Revisit] does.
 func (h *hop) pickVariant(ctx context.Context, fallback bool, matches func(variant string) bool) (pick Pick, ok bool) {
 	s := h.service
 	st := s.current.Load()
-	p := st.program
-	res := p.Revisit(&h.request, fallback, matches)
+	res := st.program.Revisit(&h.request, fallback, matches)
 	if res.Load == nil {
 		return pick, false
 	}
 	if !s.acquire(st, &h.request, &res, h.visit) {
 		return h.pickVariant(ctx, fallback, matches)
 	}
+	return h.pickOf(ctx, st, &res), true
+}
+
+// pickOf completes a decision whose endpoint has been acquired.
+func (h *hop) pickOf(ctx context.Context, st *state, res *decide.Result) (pick Pick) {
+	s, p := h.service, st.program
 	if res.View.Constrained() {
-		s.client.reporter.Decision(p, &res, "", h.request.ID) // for the residency audit
+		s.client.reporter.Decision(p, res, "", h.request.ID) // for the residency audit
 	}
 	pick = Pick{Endpoint: p.Endpoint(res.Endpoint), service: s, program: p, index: res.Endpoint, load: res.Load}
 	pick.Decision = Decision{Kind: res.Kind, Variant: pick.Endpoint.Variant, Reason: res.Reason, ConfigVersion: p.Version(), Stale: st.stale}
 	if s.client.opts.observer != nil {
-		pick.ended = s.observe(ctx, p, res, h.request.Unit, pick)
+		pick.ended = s.observe(ctx, p, *res, h.request.Unit, pick)
 	}
-	return pick, true
+	return pick
 }

@@ -123,6 +123,7 @@ func (a *attempt) wrongProtocol(err error, unsent bool) bool {
 func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	h, req, ctx := a.hop, a.req, a.req.Context()
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
+	a.call.Preview = a.purpose == purpose.Preview
 	a.call.NoUploadTimeout = h.noUploadTimeout
 	if h.timeout > 0 || h.service.calls.Grace > 0 {
 		a.call.Aborter = a

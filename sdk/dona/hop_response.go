@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
@@ -157,7 +158,9 @@ func (a *attempt) endGRPC(fields http.Header) {
 		}
 	}
 	if routes := &a.hop.service.calls.Routes; code == codes.OK {
-		routes.MarkServed(a.method)
+		if a.purpose.Allows(purpose.ReportActivity) {
+			routes.MarkServed(a.method)
+		}
 	} else if code == codes.Unimplemented && a.hop.inbound != nil && !routes.Served(a.method) {
 		a.end(flight.CallerError, a.status) // outside clients can send any method name
 		return

@@ -80,9 +80,9 @@ type Ingress struct {
 type IngressResult struct {
 	Service  string   // empty if no rule matched
 	Endpoint Endpoint // of the last attempt; zero if there was none
-	// Reason is empty if the endpoint's response was forwarded. Otherwise it is
-	// no_route, bad_request, body_too_large, client_timeout, client_closed,
-	// no_endpoint, variant_withdrawn, upstream_timeout or upstream_error.
+	// Reason is empty if the endpoint's response was forwarded, or a preview link was served.
+	// Otherwise it is no_route, bad_request, body_too_large, client_timeout, client_closed, no_endpoint,
+	// variant_withdrawn, upstream_timeout, upstream_error, preview_invalid or preview_ended.
 	Reason string
 	Err    error // the cause, which the client never sees
 }
@@ -161,8 +161,12 @@ func (i *Ingress) Forward(w http.ResponseWriter, r *http.Request, result *Ingres
 		x.out.Body = &borrowedBody{Reader: x.out.Body}
 		defer closeBody(x.out.Body)
 	}
+	x.takePreviewToken(r)
 	if i.config.Rewrite != nil {
 		i.config.Rewrite(&x.proxied)
+	}
+	if x.servePreviewLink(w) {
+		return
 	}
 	if header := x.proxied.Out.Header; header["User-Agent"] == nil {
 		header["User-Agent"] = nil // stops net/http from adding its own

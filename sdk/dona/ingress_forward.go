@@ -18,6 +18,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 )
 
 // forwarding is one request on its way through an Ingress. It does the work of
@@ -102,12 +103,15 @@ func (x *forwarding) send(upstream *ingressUpstream, config *IngressConfig) (err
 	if len(req.Header["Upgrade"]) == 0 && (upstream.preferHTTP2 || ingress.IsGRPC(req)) {
 		base = upstream.http2
 	}
-	if config.Sticky {
+	switch {
+	case x.hop.purpose == purpose.Preview:
+		x.response, err = x.sendPreview(base, req, config) //nolint:bodyclose // relay or switchProtocols closes it
+	case config.Sticky:
 		if x.visit == nil {
 			x.visit = new(visit)
 		}
-		x.response, err = x.hop.sendSticky(base, req, x.visit, !config.NoReplicaAffinity) //nolint:bodyclose // relay or switchProtocols closes it
-	} else {
+		x.response, err = x.hop.sendSticky(base, req, x.visit, !config.NoReplicaAffinity) //nolint:bodyclose // the same
+	default:
 		x.response, err = x.hop.sendObserved(base, req) //nolint:bodyclose // the same
 	}
 	x.result.Endpoint = x.hop.endpoint

@@ -11,7 +11,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/dodona-project/dodona/internal/preview"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 )
 
 // ingressReply is an error response of the ingress itself. Its text is constant, so
@@ -53,6 +55,12 @@ func replyTo(r *http.Request, err error) *ingressReply {
 		return replyWithdrawn
 	case r.Context().Err() != nil:
 		return replyClientClosed
+	case errors.Is(err, preview.ErrInvalid):
+		return replyPreviewInvalid
+	case errors.Is(err, preview.ErrEnded):
+		return replyPreviewEnded
+	case errors.Is(err, errNoCanary):
+		return replyNoCanary
 	case errors.As(err, &denied), errors.As(err, &unavailable), errors.Is(err, ErrNoData):
 		return replyNoEndpoint
 	}
@@ -68,6 +76,10 @@ func (x *forwarding) failed(w http.ResponseWriter, r *http.Request, err error) {
 	}
 	if reply == replyClientClosed && !ingress.IsGRPC(r) {
 		x.abortHandler() // a client that only half-closed would read the reply
+	}
+	if x.hop.purpose == purpose.Preview {
+		x.rejectPreview(w, r, reply)
+		return
 	}
 	reply.write(w, r, x.result)
 }

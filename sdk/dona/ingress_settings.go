@@ -15,6 +15,7 @@ type ingressSettings struct {
 	hashesAttribute bool                      // the request selects the endpoint, so a cookie must not
 	split           func() *trafficSplit      // computed on first use
 	rehearsal       *donav1.RehearsalSettings // nil = the service does not rehearse
+	preview         *donav1.PreviewTarget     // nil = no rollout is running
 }
 
 // trafficSplit describes which variants can respond to a request.
@@ -29,6 +30,7 @@ func newIngressSettings(config *donav1.ConfigSnapshot, p *decide.Program) *ingre
 	return &ingressSettings{
 		timeout:         time.Duration(config.UpstreamTimeoutMs) * time.Millisecond,
 		rehearsal:       config.Rehearsal,
+		preview:         config.Preview,
 		hashesAttribute: config.GetPlan().GetHash().GetSource() == donav1.HashPolicy_SOURCE_ATTRIBUTE,
 		split:           sync.OnceValue(func() *trafficSplit { return splitOf(config, p) }),
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
+	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
@@ -44,7 +45,7 @@ func (a *attempt) recordHistory() {
 	if !learns || a.method != "" || !s.history.sampler.selects() {
 		return
 	}
-	if a.foreignAction() {
+	if !a.purpose.Allows(purpose.ReportActivity) || a.foreignAction() {
 		return
 	}
 	symptom := classify.Status(a.resp.StatusCode)

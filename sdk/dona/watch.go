@@ -112,6 +112,8 @@ func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()
 		CallerRegion:  s.client.opts.callerRegion,
 		DigestFormat:  digest.Format,
 		AcceptDelta:   true,
+
+		SupportsPreviews: true,
 	}
 	if s.held.version() > 0 && !full {
 		sum := s.held.snapshot.Checksum()
@@ -190,6 +192,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		full := withLastResort(have.Config(), f.GetLastResort())
 		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
+		full.Preview = f.GetPreview()
 		s.signer.SetKey(f.GetCookieKey())
 		f = full
 	}
@@ -232,7 +235,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 // about one version.
 func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
 	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
-	return sameForIngress && proto.Equal(a.GetLastResort(), b.GetLastResort())
+	return sameForIngress && proto.Equal(a.GetPreview(), b.GetPreview()) && proto.Equal(a.GetLastResort(), b.GetLastResort())
 }
 
 // compile prepares a snapshot for this caller. Only the watch calls it.

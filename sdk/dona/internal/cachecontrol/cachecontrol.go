@@ -37,3 +37,13 @@ func MakePrivate(h http.Header) {
 		}
 	}
 }
+
+// Forbid keeps a response out of all caches, including the browser's.
+func Forbid(h http.Header) {
+	MakePrivate(h)
+	value := "private, no-store"
+	if strings.Contains(strings.ToLower(h.Get("Cache-Control")), "no-transform") { // event streams rely on it
+		value += ", no-transform"
+	}
+	h.Set("Cache-Control", value)
+}

@@ -72,6 +72,7 @@ type Call struct {
 	Duplex            bool          // the caller may pause its upload indefinitely
 	NoUploadTimeout   bool          // the server limits pauses in the upload, so Timeout does not
 	StreamMethod      bool          // known to be a stream before any response
+	Preview           bool          // not reported as open, and not closed while its canary is at 0%
 
 	set        *Set
 	prev, next *Call // guarded by set.mu

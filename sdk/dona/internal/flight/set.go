@@ -57,6 +57,7 @@ type Set struct {
 	published bool
 	draining  map[string]bool
 	withdrawn func(variant string) bool
+	previewed string // the canary of the running rollout
 }
 
 // Begin starts tracking a call, which is waiting for its endpoint.
@@ -90,11 +91,13 @@ func (s *Set) remove(c *Call) {
 	c.prev, c.next = nil, nil
 }
 
-// Update applies a new snapshot: its draining endpoint IDs and withdrawn variants.
-func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bool) {
+// Update applies a new snapshot: its draining endpoint IDs, its withdrawn variants and the variant
+// that previews select.
+func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bool, previewed string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.draining, s.withdrawn = draining, withdrawn
+	s.previewed = previewed
 	for c := s.head; c != nil && len(draining) > 0; c = c.next {
 		if draining[c.Endpoint] {
 			c.mu.Lock()
@@ -130,7 +133,7 @@ func (s *Set) sweep() {
 			}
 		}
 		switch {
-		case c.ended, c.aborted != nil, t-c.began < openAfter:
+		case c.Preview, c.ended, c.aborted != nil, t-c.began < openAfter:
 		case c.established, c.StreamMethod, c.progressing(t):
 			counts[openKey{variant: c.Variant, streaming: true}]++
 		case c.waiting() && t-c.changed >= openAfter:
@@ -154,7 +157,7 @@ func (s *Set) sweep() {
 // overdue returns the reason to abort a call, or nil.
 func (s *Set) overdue(c *Call, t time.Duration) error {
 	switch {
-	case s.Grace <= 0 || s.withdrawn == nil || !s.withdrawn(c.Variant):
+	case s.Grace <= 0 || s.withdrawn == nil || !s.withdrawn(c.Variant), c.Preview && c.Variant == s.previewed:
 		c.withdrawn = time.Time{}
 	case c.withdrawn.IsZero():
 		c.withdrawn = time.Now()

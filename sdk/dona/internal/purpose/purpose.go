@@ -14,28 +14,31 @@ const (
 	Opinion                    // a copy for stable of a request that had a symptom on the canary
 	Search                     // a repetition on another of the visitor's variants
 	BlindSearch                // the same on any variant with weight, because the visitor's are unknown
+	Preview                    // a token selected the canary, which even failover does not leave
 )
 
 // Effect is something that an attempt may cause.
 type Effect uint8
 
 const (
-	ReportOutcome Effect = 1 << iota // its outcome counts for the verdict and for outlier ejection
-	RememberPage                     // its page may be rehearsed
-	PinEndpoint                      // a sticky visitor stays on its endpoint
-	ThenOpinion                      // an Opinion may follow
-	ThenSearch                       // a Search or BlindSearch may begin
+	ReportOutcome  Effect = 1 << iota // its outcome counts for the verdict and for outlier ejection
+	ReportActivity                    // it counts as an open call, and in the history of its route
+	RememberPage                      // its page may be rehearsed
+	PinEndpoint                       // a sticky visitor stays on its endpoint
+	ThenOpinion                       // an Opinion may follow
+	ThenSearch                        // a Search or BlindSearch may begin
 )
 
 var effects = [...]Effect{
-	Routed:      ReportOutcome | RememberPage | PinEndpoint | ThenSearch,
-	Compared:    ReportOutcome | RememberPage | PinEndpoint | ThenSearch | ThenOpinion,
-	Flagged:     ReportOutcome | PinEndpoint | ThenSearch,
-	Monitor:     PinEndpoint | ThenSearch,
-	Trial:       ReportOutcome | ThenSearch,
-	Opinion:     PinEndpoint,
-	Search:      ReportOutcome,
-	BlindSearch: ReportOutcome,
+	Routed:      ReportActivity | ReportOutcome | RememberPage | PinEndpoint | ThenSearch,
+	Compared:    ReportActivity | ReportOutcome | RememberPage | PinEndpoint | ThenSearch | ThenOpinion,
+	Flagged:     ReportActivity | ReportOutcome | PinEndpoint | ThenSearch,
+	Monitor:     ReportActivity | PinEndpoint | ThenSearch,
+	Trial:       ReportActivity | ReportOutcome | ThenSearch,
+	Opinion:     ReportActivity | PinEndpoint,
+	Search:      ReportActivity | ReportOutcome,
+	BlindSearch: ReportActivity | ReportOutcome,
+	Preview:     PinEndpoint,
 }
 
 // Allows reports whether an attempt with this purpose may have an effect.
