@@ -263,6 +263,8 @@ var Policy = map[string]Rule{
 	donav1.Evaluations_EvaluateChecks_FullMethodName:    checkEvaluation(),
 	donav1.Evaluations_GetRolloutRecords_FullMethodName: admin(Viewer, Deployer),
 
+	donav1.Previews_CreatePreview_FullMethodName: admin(Deployer),
+
 	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
 	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),
 	donav1.Declarative_Export_FullMethodName: admin(Viewer, Deployer),

@@ -197,5 +197,6 @@ func withoutCookieKey(config *donav1.ConfigSnapshot) *donav1.ConfigSnapshot {
 		return true
 	})
 	out.CookieKey = nil
+	out.Preview = nil // the status has the rollout itself
 	return out
 }

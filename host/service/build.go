@@ -90,6 +90,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 		next.watched.Config.CookieKey = next.Config.CookieKey
 		next.watched.Config.UpstreamTimeoutMs = next.Config.UpstreamTimeoutMs
 		next.watched.Config.Rehearsal = next.Config.Rehearsal
+		next.watched.Config.Preview = next.Config.Preview
 		next.watched.seal()
 	}
 	return next, nil
@@ -174,6 +175,7 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err
 	}
 	config.Weights = weights.Weights
+	config.Preview = previewTarget(weights)
 	config.Rehearsal, err = rehearsalSettings(tx, service, weights.Weights)
 	if err != nil {
 		return err
@@ -262,6 +264,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
 			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs, Rehearsal: config.Rehearsal,
+			Preview: config.Preview,
 		},
 	}, nil
 }

@@ -76,6 +76,14 @@ func fitToEndpoints(weights []*donav1.VariantWeight, c *donav1.ConfigSnapshot, h
 	}
 }
 
+// previewTarget returns nil unless a rollout is running. A deferred rollback also ends its previews.
+func previewTarget(w *statev1.Weights) *donav1.PreviewTarget {
+	if len(w.Weights) == 0 || !w.Weights[0].UnderAnalysis {
+		return nil
+	}
+	return &donav1.PreviewTarget{RolloutId: w.RolloutId, Variant: w.Weights[0].Variant}
+}
+
 func weightBytes(weights []*donav1.VariantWeight) (n int) {
 	for _, w := range weights {
 		n += itemBytes(w)

@@ -80,7 +80,7 @@ type Preview struct {
 	RolloutId string                 `protobuf:"bytes,3,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
 	// A secret. Send it in the header Dona-Preview, or open SITE/_dona/preview#TOKEN in a browser.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	// The site's known addresses, such as https://example.com. Unless the rollout's settings name
+	// The site's known addresses, such as https://example.com. Unless an endpoint has registered
 	// one, they come from visitors' Host headers.
 	Sites []string `protobuf:"bytes,5,rep,name=sites,proto3" json:"sites,omitempty"`
 	// Callers of the service that would ignore the token, because they or their hosts are of a

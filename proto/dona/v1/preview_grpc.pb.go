@@ -37,7 +37,7 @@ type PreviewsClient interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `rollout.preview`, without the token.
+	// Audit: `preview.create`, without the token.
 	CreatePreview(ctx context.Context, in *CreatePreviewRequest, opts ...grpc.CallOption) (*Preview, error)
 }
 
@@ -74,7 +74,7 @@ type PreviewsServer interface {
 	//
 	// Durability: durable.
 	//
-	// Audit: `rollout.preview`, without the token.
+	// Audit: `preview.create`, without the token.
 	CreatePreview(context.Context, *CreatePreviewRequest) (*Preview, error)
 	mustEmbedUnimplementedPreviewsServer()
 }

@@ -23,7 +23,7 @@ func Commands(a *cliapp.App) []*cobra.Command {
 
 func rolloutCommand(a *cliapp.App) *cobra.Command {
 	cmd := cliapp.Group("rollout", "Start, watch and control canary rollouts",
-		startCommand(a), statusCommand(a), watchCommand(a), reportCommand(a), listCommand(a), replayCommand(a), acceptCommand(a),
+		startCommand(a), statusCommand(a), watchCommand(a), reportCommand(a), listCommand(a), replayCommand(a), acceptCommand(a), previewCommand(a),
 		controlCommand(a, "rollout", "pause", "Pause a rollout at its current weights; a breach still rolls it back", donav1.ControlRolloutRequest_ACTION_PAUSE),
 		controlCommand(a, "rollout", "resume", "Resume a paused rollout", donav1.ControlRolloutRequest_ACTION_RESUME),
 		controlCommand(a, "rollout", "approve", "Approve the step that is awaiting approval", donav1.ControlRolloutRequest_ACTION_APPROVE),
