@@ -202,6 +202,29 @@ step("approves a step", async () => {
   await seesState("Progressing");
 });
 
+step("offers a link that previews the canary", async () => {
+  const site = `http://${TEST_PROXY}/`;
+  await button("Preview").click();
+  await field("Address of the site").fill(site);
+  const address = await link("Open the preview").getAttribute("href");
+  await inspect("preview");
+  await confirm("Close");
+
+  const tab = await page.context().browser().newPage();
+  tab.setDefaultTimeout(timeout);
+  const variantAfter = async (act) => {
+    const [response] = await Promise.all([tab.waitForResponse(site), act()]);
+    await tab.waitForURL(site);
+    return response.headerValue("Dona-Preview-Variant");
+  };
+  assert.equal(await variantAfter(() => tab.goto(address, { waitUntil: "commit" })), "v2");
+  assert.equal(await tab.evaluate(() => document.referrer + document.cookie), `${site}_dona/preview`);
+  await tab.goto(`${address}0`);
+  await sees("the preview token is invalid", tab);
+  assert.equal(await variantAfter(() => tab.getByRole("link", { name: "Leave the preview" }).click()), null);
+  await tab.close();
+});
+
 step("watches a rollback and opens its evidence", async () => {
   canaryStatus = 500;
   await seesState("Rolled back");

@@ -3,6 +3,7 @@ import type { ControlRolloutRequestAction, RolloutStatus } from "../api.gen";
 import { confirmAction } from "../components/dialog";
 import { isLive, schedule, stateName } from "../components/rollout-state";
 import { num, share } from "../format";
+import { showPreview } from "./rollout-preview";
 
 type Action = { action: ControlRolloutRequestAction; verb: string; offered?: boolean; effect: string; look?: string };
 
@@ -76,6 +77,11 @@ function confirmControl(shown: RolloutStatus, { action, verb, effect }: Action) 
 export function RolloutActions({ status }: { status: RolloutStatus }) {
   return (
     <>
+      {isLive(status) && (
+        <button type="button" onClick={() => showPreview(status)}>
+          Preview
+        </button>
+      )}
       {actions(status).map(
         (a) =>
           a.offered && (
