@@ -64,7 +64,7 @@ func hashedAssets(variant string) http.HandlerFunc {
 			fmt.Fprint(w, variant)
 		case dir == "spa":
 			w.Header().Set("Content-Type", "text/html")
-			fmt.Fprint(w, "index")
+			fmt.Fprint(w, "<p>index")
 		default:
 			w.WriteHeader(http.StatusNotFound)
 		}
