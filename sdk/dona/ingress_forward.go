@@ -49,7 +49,9 @@ const maxRecycledValues = 64
 // recycle makes x available to another request, if it was only ever used by the calling
 // goroutine. That is known only for the transport of dona proxy.
 func (x *forwarding) recycle() {
-	if _, ok := x.Context.(proxyhooks.CancelNotifier); ok && x.out.Body == nil && !x.watched.Load() && cap(x.values) <= maxRecycledValues {
+	_, inProxy := x.Context.(proxyhooks.CancelNotifier)
+	unshared := inProxy && x.out.Body == nil && !x.watched.Load()
+	if unshared && cap(x.values) <= maxRecycledValues {
 		clear(x.header)
 		clear(x.values)
 		if x.visit != nil {

@@ -33,6 +33,8 @@ func (h *hop) pinEndpoint(req *http.Request) bool {
 // lostSession reports whether a variant rejected a session that another variant may have opened.
 // That happens to a healthy canary, for example when a visitor opens a second tab.
 func (v *visit) lostSession(resp *http.Response, variant string) bool {
-	return v != nil && v.Session && resp != nil && resp.StatusCode == http.StatusBadRequest &&
-		v.HasOtherPin(variant)
+	if v == nil || resp == nil {
+		return false
+	}
+	return v.Session && resp.StatusCode == http.StatusBadRequest && v.HasOtherPin(variant)
 }

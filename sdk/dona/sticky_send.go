@@ -65,7 +65,8 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 func (h *hop) updateCookie(req *http.Request, resp *http.Response, current, served string, missed bool) {
 	v := h.visit
 	tags, changed := v.Tags, v.Issued
-	if !missed && !v.FromPage && (len(tags) == 0 || tags[0] != served) {
+	isNewVariant := len(tags) == 0 || tags[0] != served
+	if !missed && !v.FromPage && isNewVariant {
 		tags, changed = slices.Insert(without(tags, served), 0, served), true
 		if h.purpose == purpose.Trial { // the page gets its assets from the standby, but must not post to it
 			tags = slices.Compact([]string{current, served})

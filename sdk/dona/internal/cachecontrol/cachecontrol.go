@@ -32,7 +32,8 @@ func MakePrivate(h http.Header) {
 	}
 	h.Set("Cache-Control", strings.Join(directives, ", "))
 	for name := range h { // CDNs and nginx prefer these to Cache-Control
-		if strings.HasSuffix(name, "-Cache-Control") || name == "Surrogate-Control" || name == "Edge-Control" || name == "X-Accel-Expires" {
+		isVendorHeader := name == "Surrogate-Control" || name == "Edge-Control" || name == "X-Accel-Expires"
+		if isVendorHeader || strings.HasSuffix(name, "-Cache-Control") {
 			delete(h, name)
 		}
 	}

@@ -156,8 +156,9 @@ func (s *Set) sweep() {
 
 // overdue returns the reason to abort a call, or nil.
 func (s *Set) overdue(c *Call, t time.Duration) error {
+	exempt := s.Grace <= 0 || c.Preview && c.Variant == s.previewed
 	switch {
-	case s.Grace <= 0 || s.withdrawn == nil || !s.withdrawn(c.Variant), c.Preview && c.Variant == s.previewed:
+	case exempt || s.withdrawn == nil || !s.withdrawn(c.Variant):
 		c.withdrawn = time.Time{}
 	case c.withdrawn.IsZero():
 		c.withdrawn = time.Now()

@@ -51,7 +51,8 @@ func IsHTML(resp *http.Response) bool {
 // Missing reports whether a variant lacks the resource. Servers of single-page applications
 // respond to any unknown path with their index page.
 func (k Kind) Missing(resp *http.Response) bool {
-	indexPage := k.Code && !k.IsScript && resp.StatusCode == http.StatusOK && IsHTML(resp)
+	mayBePage := k.Code && !k.IsScript
+	indexPage := mayBePage && resp.StatusCode == http.StatusOK && IsHTML(resp)
 	return k.Retriable && (resp.StatusCode == http.StatusNotFound || indexPage)
 }
 
