@@ -15,6 +15,8 @@ import (
 //     with at most [RepeatLimit] in flight and no other check of that host name. A rejection
 //     counts when the check ran alone, or when the vendor accepted no check of its round.
 //     Dead proxies therefore cost one round, and never lower the limit of other checks.
+//
+// dona pool check has no later check to correct a result, so it also waits for a blocked account.
 
 // Outcome is the part of a check's result that these rules use.
 type Outcome struct {
@@ -25,7 +27,9 @@ type Outcome struct {
 }
 
 func (o Outcome) failed() bool { return o.Result == controlplanev1.HealthObservation_RESULT_FAILURE }
-func (o Outcome) passed() bool { return o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS }
+
+// Passed reports whether a check succeeded.
+func (o Outcome) Passed() bool { return o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS }
 
 // TimedOut reports whether a check failed for lack of a response.
 func (o Outcome) TimedOut() bool {
@@ -54,7 +58,7 @@ func (o Outcome) Rejected() bool {
 // Accepted reports whether a check occupied one of the vendor's connections.
 func (o Outcome) Accepted() bool {
 	wrongResponse := o.failed() && o.Class == controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS && !o.Rejected()
-	return o.passed() || o.TimedOut() || wrongResponse
+	return o.Passed() || o.TimedOut() || wrongResponse
 }
 
 // RepeatLimit returns the concurrency at which to repeat a check that was rejected with
@@ -87,7 +91,7 @@ func (w Window) Limit() int { return max(MinWindow, w.credit-MinWindow) }
 // After returns the window that follows a check's outcome.
 func (w Window) After(o Outcome) Window {
 	switch {
-	case o.passed() && o.Latency < slowPass:
+	case o.Passed() && o.Latency < slowPass:
 		w.credit = min(w.credit+1, maxCredit)
 	case o.Rejected() || o.TimedOut():
 		w.credit = max(w.credit-failureCost, 0)

@@ -24,6 +24,7 @@ import (
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/host/pool/secret"
 	"github.com/dodona-project/dodona/host/pool/source"
+	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/internal/proxycheck"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -93,35 +94,43 @@ func (s *Setup) resolver() *secret.Resolver {
 // Check runs the check that would admit each proxy to a served pool, and calls found for
 // those that pass. It stops early if ctx ends or found fails.
 func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress func(string), found func(Working) error) error {
-	run, err := s.checker()
+	check, err := s.checker()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	settings := s.config.Upstreams[0].Check
 	concurrency := min(int(settings.MaxInFlight), maxChecks())
+	return newSchedule(entries, settings.Adaptive, progress).run(ctx, concurrency, check, found)
+}
+
+// run performs the scheduled checks, and reports their progress and a summary.
+func (s *schedule) run(ctx context.Context, concurrency int, check func(context.Context, proxylist.Entry) checked, found func(Working) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	results, tick := make(chan checked, concurrency), time.NewTicker(time.Second)
 	defer tick.Stop()
 	failures, working := map[string][]checked{}, 0
-	plan := newSchedule(entries, settings.Adaptive)
-	for inFlight, done := 0, 0; done < len(entries); {
+	for inFlight, done := 0, 0; done < s.total; {
 		for ; inFlight < concurrency; inFlight++ {
-			e, ok := plan.start()
+			next, ok := s.start()
 			if !ok {
 				break
 			}
-			go func() { results <- run(ctx, e) }()
+			go func() {
+				if backoff.Sleep(ctx, next.delay) == nil {
+					results <- check(ctx, next.Entry)
+				}
+			}()
 		}
 		var final []checked
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			progress(fmt.Sprintf("checked %d of %d, %d working", done, len(entries), working))
+			s.progress(fmt.Sprintf("checked %d of %d, %d working", done, s.total, working))
 		case c := <-results:
 			inFlight--
-			final = plan.finish(c)
+			final = s.finish(c)
 		}
 		done += len(final)
 		for _, c := range final {
@@ -138,9 +147,9 @@ func (s *Setup) Check(ctx context.Context, entries []proxylist.Entry, progress f
 	}
 	for _, kind := range slices.Sorted(maps.Keys(failures)) {
 		first := failures[kind][0]
-		progress(fmt.Sprintf("%d failed (%s), such as %s: %s (line %d)%s", len(failures[kind]), first.cause(), first.Address(), first.reply.Detail, first.Line, first.hint()))
+		s.progress(fmt.Sprintf("%d failed (%s), such as %s: %s (line %d)%s", len(failures[kind]), first.cause(), first.Address(), first.reply.Detail, first.Line, first.hint()))
 	}
-	progress(fmt.Sprintf("%d of %d proxies passed", working, len(entries)))
+	s.progress(fmt.Sprintf("%d of %d proxies passed", working, s.total))
 	return nil
 }
 

@@ -12,12 +12,12 @@ import (
 // The vendor queues connections, and those beyond the sixteenth wait for too long.
 func TestExplicitConcurrencyKeepsQueuedProxies(t *testing.T) {
 	entries := make([]proxylist.Entry, 60)
-	plan := newSchedule(entries, false)
+	plan := newSchedule(entries, false, func(line string) { t.Errorf("unexpected wait: %s", line) })
 	passed := 0
 	for done := 0; done < len(entries); {
 		var inFlight []proxylist.Entry
 		for e, ok := plan.start(); ok; e, ok = plan.start() {
-			inFlight = append(inFlight, e)
+			inFlight = append(inFlight, e.Entry)
 		}
 		if len(inFlight) == 0 {
 			t.Fatalf("nothing starts after %d results", done)

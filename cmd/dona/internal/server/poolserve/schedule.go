@@ -1,6 +1,8 @@
 package poolserve
 
 import (
+	"time"
+
 	"github.com/dodona-project/dodona/host/pool/proxylist"
 	"github.com/dodona-project/dodona/internal/proxycheck"
 )
@@ -10,13 +12,22 @@ import (
 type schedule struct {
 	adaptive bool
 	vendors  map[string]*vendor // by host name
-	ready    []proxylist.Entry  // within their vendor's limits
+	ready    []task             // within their vendor's limits
+	total    int
+	progress func(string)
+}
+
+// task is a check that starts after a delay.
+type task struct {
+	proxylist.Entry
+	delay time.Duration
 }
 
 // vendor holds the checks of one host name. They run in rounds: first every entry, and then
 // those that were rejected.
 type vendor struct {
 	window proxycheck.Window
+	block  block
 	queues map[string]*queue // by address; a round of repeats has one for all addresses
 
 	// Of the current round.
@@ -35,8 +46,8 @@ type queue struct {
 	total    int
 }
 
-func newSchedule(entries []proxylist.Entry, adaptive bool) *schedule {
-	s := &schedule{adaptive: adaptive, vendors: map[string]*vendor{}}
+func newSchedule(entries []proxylist.Entry, adaptive bool, progress func(string)) *schedule {
+	s := &schedule{adaptive: adaptive, vendors: map[string]*vendor{}, total: len(entries), progress: progress}
 	for _, e := range entries {
 		if s.vendors[e.Host] == nil {
 			s.vendors[e.Host] = &vendor{queues: map[string]*queue{}}
@@ -73,15 +84,17 @@ func (s *schedule) release(v *vendor, q *queue) {
 	} else if s.adaptive {
 		n = min(n, max(v.window.Limit()-q.released, 0))
 	}
-	s.ready = append(s.ready, q.waiting[:n]...)
+	for _, e := range q.waiting[:n] {
+		s.ready = append(s.ready, task{Entry: e})
+	}
 	q.waiting = q.waiting[n:]
 	q.released += n
 }
 
 // start returns the next entry to check, if one is ready.
-func (s *schedule) start() (proxylist.Entry, bool) {
+func (s *schedule) start() (task, bool) {
 	if len(s.ready) == 0 {
-		return proxylist.Entry{}, false
+		return task{}, false
 	}
 	e := s.ready[0]
 	s.ready = s.ready[1:]
@@ -96,6 +109,12 @@ func (s *schedule) finish(c checked) (final []checked) {
 	v := s.vendors[c.Host]
 	outcome := proxycheck.Outcome{Result: c.reply.Result, Class: c.reply.ErrorClass, Status: c.reply.Status, Latency: c.latency}
 	v.inFlight--
+	if v.block.controls > 0 {
+		return s.finishControl(v, outcome)
+	}
+	if outcome.Passed() {
+		v.block.addPassed(c.Entry)
+	}
 	v.unfinished--
 	v.window = v.window.After(outcome)
 	if outcome.Accepted() {
@@ -122,10 +141,13 @@ func (s *schedule) finish(c checked) (final []checked) {
 
 // endRound starts a round for the rejected checks, or returns them if their rejections count.
 func (s *schedule) endRound(v *vendor) (final []checked) {
-	rejected := v.rejected
+	allRejected := v.accepted == 0 && len(v.rejected) > 0
+	if allRejected && len(v.block.passed) > 0 {
+		return s.startControl(v)
+	}
 	limit := proxycheck.RepeatLimit(v.peak, v.limit)
 	if limit == 0 || v.accepted == 0 {
-		return rejected
+		return v.rejected
 	}
 	if v.limit > 0 { // the vendor has a limit, and this round has measured it
 		limit = min(limit, max(v.accepted, proxycheck.MinWindow))
@@ -133,9 +155,15 @@ func (s *schedule) endRound(v *vendor) (final []checked) {
 	if v.queueing {
 		limit = min(limit, proxycheck.MinWindow)
 	}
-	*v = vendor{limit: limit, queues: map[string]*queue{}}
+	s.repeatRejected(v, limit)
+	return nil
+}
+
+// repeatRejected starts a round with at most limit checks in flight.
+func (s *schedule) repeatRejected(v *vendor, limit int) {
+	rejected := v.rejected
+	*v = vendor{limit: limit, block: v.block, queues: map[string]*queue{}}
 	for _, c := range rejected {
 		s.add(v, c.Entry)
 	}
-	return nil
 }

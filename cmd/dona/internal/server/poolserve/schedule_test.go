@@ -30,7 +30,7 @@ func (sc scenario) run(t *testing.T) (passed, steps int) {
 			entries[i].Port += uint16(i)
 		}
 	}
-	plan := newSchedule(entries, !sc.explicit)
+	plan := newSchedule(entries, !sc.explicit, func(line string) { t.Errorf("unexpected wait: %s", line) })
 	for done := 0; done < len(entries); steps++ {
 		var results []checked
 		for connections := 0; len(results) < maxConcurrency; {
@@ -51,7 +51,7 @@ func (sc scenario) run(t *testing.T) (passed, steps int) {
 			if reply.ErrorClass == 0 {
 				reply.Result = controlplanev1.HealthObservation_RESULT_SUCCESS
 			}
-			results = append(results, checked{Entry: e, reply: reply})
+			results = append(results, checked{Entry: e.Entry, reply: reply})
 		}
 		if len(results) == 0 {
 			t.Fatalf("nothing is ready after %d of %d results", done, len(entries))
@@ -93,7 +93,7 @@ func TestSchedule(t *testing.T) {
 		"limit taken by dead exits":  {scenario{entries: 60, ports: true, limit: 10, fault: failBelow(40, timeout)}, 20, 12},
 		"all time out":               {scenario{entries: 1024, ports: true, fault: failBelow(1024, timeout)}, 0, 2},
 		"all are rejected":           {scenario{entries: 1024, ports: true, fault: failBelow(1024, reset)}, 0, 2},
-		"all but one are rejected":   {scenario{entries: 1024, ports: true, fault: failBelow(1023, reset)}, 1, 6},
+		"all but one are rejected":   {scenario{entries: 1024, ports: true, fault: failBelow(1023, reset)}, 1, 7},
 		"the only proxy is rejected": {scenario{entries: 1, fault: failBelow(1, reset)}, 0, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
