@@ -3,8 +3,10 @@ package api
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 
+	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
@@ -90,10 +92,22 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	if err != nil {
 		return err
 	}
-	listed := &listedWatch{Sender: stream, join: func() func(bool) { return s.Watchers.Join(req.Service, client, req.LastVersion) }}
+	listener := listenerOf(ctx, req)
+	listed := &listedWatch{Sender: stream, join: func() func(bool) { return s.Watchers.Join(req.Service, client, listener, req.LastVersion) }}
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
 	listed.end(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
 	return err
+}
+
+// listenerOf qualifies a proxy's listener with its identity and IP address, because cloned
+// machines and containers can send the same ID. It is empty for other callers.
+func listenerOf(ctx context.Context, req *donav1.WatchConfigRequest) string {
+	p, found := peer.FromContext(ctx)
+	if !found || req.ListenerId == "" {
+		return ""
+	}
+	ip, _, _ := net.SplitHostPort(p.Addr.String()) // empty unless the connection uses IP
+	return ip + " " + reporter(ctx).Name(req.ListenerId)
 }
 
 // listedWatch joins the roster of callers with its first frame. After a restart or failover that
@@ -123,6 +137,11 @@ func checkWatch(req *donav1.WatchConfigRequest) error {
 	}
 	if req.ClientId != "" {
 		if err := refusal.Check("client_id", limits.ID(req.ClientId)); err != nil {
+			return err
+		}
+	}
+	if req.ListenerId != "" {
+		if err := refusal.Check("listener_id", limits.ID(req.ListenerId)); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/listenerid"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
@@ -22,8 +23,9 @@ import (
 type Client struct {
 	opts     *options
 	hosts    []*host
-	health   *hosts.Set // of hosts, by their place
-	cache    *cache.Dir // nil = nothing on disk
+	health   *hosts.Set     // of hosts, by their place
+	cache    *cache.Dir     // nil = nothing on disk
+	listener *listenerid.ID // nil except in dona proxy
 	reporter *report.Reporter
 	reported int // the host that failed the report under way, or hosts.None; owned by the reporter
 
@@ -73,6 +75,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	}
 	c := &Client{opts: o, health: hosts.New(len(addresses), o.random), reported: hosts.None,
 		services: map[string]*Service{}, registrations: map[*Registration]struct{}{}}
+	c.listener = listenerid.FromContext(ctx)
 	if o.identity != nil {
 		o.credentials = newRolloutCredentials(c)
 	}

@@ -108,6 +108,7 @@ func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()
 	req := &donav1.WatchConfigRequest{
 		Service:       s.name,
 		ClientId:      id,
+		ListenerId:    s.client.listener.String(),
 		CallerService: s.client.opts.callerService,
 		CallerRegion:  s.client.opts.callerRegion,
 		DigestFormat:  digest.Format,

@@ -36,6 +36,11 @@ func (s *site) run(name, variant string) *systest.Process {
 func (s *site) startProxy(name string, link *systest.Link, proxies uint32) (_ *systest.Process, url string) {
 	address := s.Address()
 	p := s.Start(name, link.Env(), s.Program("dona"), "proxy", "--identity", s.Enroll(name, "svc/"+name), "--service", "web", "--listen", address)
+	s.awaitProxies(proxies)
+	return p, "http://" + address
+}
+
+func (s *site) awaitProxies(proxies uint32) {
 	systest.Eventually(s.t, func() error {
 		status, err := s.api().GetStatus(s.t.Context(), &donav1.GetStatusRequest{Service: "web"})
 		if err == nil && status.GetWatchers().GetOnCurrentVersion() != proxies {
@@ -43,7 +48,6 @@ func (s *site) startProxy(name string, link *systest.Link, proxies uint32) (_ *s
 		}
 		return err
 	})
-	return p, "http://" + address
 }
 
 func (s *site) api() donav1.ControlPlaneClient { return donav1.NewControlPlaneClient(s.Hosts[0].Conn) }
@@ -133,6 +137,29 @@ func TestDrainWaitsForACallerAfterAHostRestart(t *testing.T) {
 	link.GRPC[0].Impair(systest.Impairment{}, systest.Impairment{})
 	old.WaitForOutput("endpoint drained")
 	s.requireServes(url)
+}
+
+func TestDrainDoesNotWaitForARestartedProxy(t *testing.T) {
+	systest.Long(t)
+	s := newSite(t, systest.New(t, systest.Programs(t)).StartClusterOn(nil, "", "a"), "10m")
+	instance := s.run("v1", "v1")
+	s.awaitVariant("v1", "SERVING")
+	proxy, _ := s.startProxy("proxy", s.Link(), 1)
+
+	s.Hosts[0].Stop(systest.Patience)
+	proxy.Stop(systest.Patience)
+	s.Hosts[0].Launch()
+	systest.Must(t, proxy.Start())
+	systest.Until(t, "the instance has registered again", func() bool { return strings.Count(instance.Output(), "endpoint registered") > 1 })
+	s.awaitProxies(1)
+	instance.Signal(syscall.SIGTERM)
+	systest.Until(t, "the instance exits", func() bool {
+		exited, _ := instance.Exited()
+		if strings.Contains(instance.Output(), "waiting for clients to reconnect") {
+			t.Fatal("the drain waits for the proxy's previous process")
+		}
+		return exited
+	})
 }
 
 func TestUnreplicatedRollbackStopsNothing(t *testing.T) {

@@ -90,7 +90,7 @@ func (st *stream) follow(ctx context.Context, t *target, watcher snapshot.Watche
 		return err
 	}
 	if st.Watchers != nil { // a client that was missing is back only once it gets a snapshot
-		leave := st.Watchers.Join(t.service, st.node, watcher.LastVersion)
+		leave := st.Watchers.Join(t.service, st.node, "", watcher.LastVersion)
 		defer func() {
 			unsubscribed := ctx.Err() != nil && st.ctx.Err() == nil
 			halfClosed := errors.Is(context.Cause(st.ctx), io.EOF)

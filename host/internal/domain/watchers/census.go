@@ -43,7 +43,7 @@ func (r *Roster) awaited(tx store.ReadTx, service string, ready func(group) bool
 			continue
 		}
 		for _, id := range g.Clients {
-			if !c.has(id, ready) {
+			if !c.has(id, ready) && !c.replaced(g, id) {
 				awaited[id] = true
 			}
 		}
@@ -53,8 +53,9 @@ func (r *Roster) awaited(tx store.ReadTx, service string, ready func(group) bool
 
 // census is the state of a service's callers on all hosts.
 type census struct {
-	stored *statev1.Watchers
-	groups []group // those of this process are from memory, and so are never outdated
+	stored    *statev1.Watchers
+	groups    []group         // those of this process are from memory, and so are never outdated
+	listening map[uint32]bool // the listeners of connected proxies
 }
 
 type group struct {
@@ -74,8 +75,13 @@ func (c census) has(id uint32, match func(group) bool) bool {
 	})
 }
 
+// replaced reports whether a client is missing, and a connected proxy now has its listener.
+func (c census) replaced(g group, id uint32) bool {
+	return !g.connected && c.listening[g.Listeners[id]]
+}
+
 func (r *Roster) census(tx store.ReadTx, service string) (census, error) {
-	c := census{stored: new(statev1.Watchers)}
+	c := census{stored: new(statev1.Watchers), listening: map[uint32]bool{}}
 	_, loadErr := store.Load(tx, key(service), c.stored)
 	if errors.Is(loadErr, store.ErrDamaged) { // the hosts write their groups again
 		c.stored = new(statev1.Watchers)
@@ -101,6 +107,11 @@ func (r *Roster) census(tx store.ReadTx, service string) (census, error) {
 		g.confirmed = weightsVersion == 0 || g.WeightsVersion >= weightsVersion && sameHistory
 		g.expired = !since.IsZero() && now.Sub(since) >= MaxWait
 		c.groups = append(c.groups, g)
+		if g.connected {
+			for _, listener := range g.Listeners {
+				c.listening[listener] = true
+			}
+		}
 	}
 	for _, g := range r.ownGroups(service, weightsVersion, info, now) {
 		add(group{WatcherGroup: g, own: true, running: true}, sinceOf(g))

@@ -137,6 +137,7 @@ func (r *Roster) write(tx store.Tx, service string, stopping bool) (census, erro
 		}
 		if g.own || !g.running {
 			kept.Clients = slices.DeleteFunc(kept.Clients, func(id uint32) bool { return c.settled(g, id) })
+			kept.Listeners = listenersOf(kept.Clients, kept.Listeners)
 		}
 		if len(kept.Clients) > 0 {
 			next.Groups = append(next.Groups, kept)
@@ -158,7 +159,7 @@ func (g group) justEnded(now time.Time) bool {
 	return now.Sub(sinceOf(g.WatcherGroup)) <= 3*stopTimeout
 }
 
-// settled reports whether a missing caller has returned or has been waited for long enough.
+// settled reports whether a missing caller has returned, was replaced or has been waited for long enough.
 func (c census) settled(g group, id uint32) bool {
 	if g.connected {
 		return false
@@ -166,7 +167,7 @@ func (c census) settled(g group, id uint32) bool {
 	if g.ReportsOnly {
 		return g.expired
 	}
-	return g.expired || c.has(id, func(other group) bool { return other.connected })
+	return g.expired || c.replaced(g, id) || c.has(id, func(other group) bool { return other.connected })
 }
 
 // forgetSettled forgets this host's settled callers, and reports whether any caller is missing.

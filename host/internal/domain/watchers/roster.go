@@ -49,6 +49,7 @@ type Roster struct {
 type caller struct {
 	watches     int       // 0 = missing, unless reportsOnly
 	reportsOnly bool      // it reports here, but watches on another host
+	listener    uint32    // hash of a proxy's listener; 0 = none
 	version     uint64    // the snapshot that it uses; 0 for a client that never reports one
 	missingAt   time.Time // when its last watch broke or, if reportsOnly, it last confirmed a snapshot
 	behindSince time.Time // zero while it has confirmed the weights
@@ -74,7 +75,8 @@ func hash(client string) uint32 {
 
 // Join records a watch by a client that already has the given version, or 0. Call leave when
 // the watch ends. A client that closed the watch itself has shut down, or is about to open another.
-func (r *Roster) Join(service, client string, version uint64) (leave func(closedByClient bool)) {
+// The client replaces missing ones with the same listener, unless that is empty.
+func (r *Roster) Join(service, client, listener string, version uint64) (leave func(closedByClient bool)) {
 	if r == nil || client == "" {
 		return func(bool) {}
 	}
@@ -84,6 +86,9 @@ func (r *Roster) Join(service, client string, version uint64) (leave func(closed
 	c := r.find(service, id)
 	c.watches++
 	c.reportsOnly = false
+	if listener != "" {
+		c.listener = hash(listener)
+	}
 	c.version = cmp.Or(version, c.version)
 	if c.version != 0 {
 		r.changed[service] = true
@@ -153,6 +158,7 @@ func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Inf
 	// Rounding keeps the record unchanged from one write to the next.
 	skew := time.Until(now).Round(time.Second)
 	clients := map[state][]uint32{}
+	listeners := map[uint32]uint32{}
 	r.mu.Lock()
 	for id, c := range r.services[service] {
 		if c.version == 0 {
@@ -165,6 +171,9 @@ func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Inf
 			s.sinceMS = later(since, r.availableAt).Add(skew).Truncate(time.Second).UnixMilli()
 		}
 		clients[s] = append(clients[s], id)
+		if c.listener != 0 {
+			listeners[id] = c.listener
+		}
 	}
 	r.mu.Unlock()
 
@@ -173,6 +182,7 @@ func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Inf
 	for s := range clients {
 		slices.Sort(clients[s])
 		g := &statev1.WatcherGroup{Host: host, Process: process, Clients: clients[s], Missing: s.missing, ReportsOnly: s.reportsOnly, SinceMs: s.sinceMS}
+		g.Listeners = listenersOf(g.Clients, listeners)
 		if s.confirmed {
 			g.WeightsVersion = weightsVersion
 			g.StoreFirst = info.First
@@ -181,6 +191,17 @@ func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Inf
 	}
 	slices.SortFunc(groups, func(a, b *statev1.WatcherGroup) int { return slices.Compare(a.Clients, b.Clients) })
 	return groups
+}
+
+// listenersOf returns the entries of all that belong to clients.
+func listenersOf(clients []uint32, all map[uint32]uint32) map[uint32]uint32 {
+	listeners := map[uint32]uint32{}
+	for _, id := range clients {
+		if listener, found := all[id]; found {
+			listeners[id] = listener
+		}
+	}
+	return listeners
 }
 
 // waitingSince notes whether the caller has confirmed the weights, and returns when it went

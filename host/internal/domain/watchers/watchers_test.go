@@ -114,6 +114,7 @@ func (w *world) expect(what, want string, count func(*Roster, store.ReadTx, stri
 func (w *world) run(command string) {
 	words := append(strings.Fields(command), "", "")
 	verb, subject, at := words[0], words[1], words[2]
+	_, listener, _ := strings.Cut(subject, ":") // a proxy is written as NAME:PORT
 	switch verb {
 	case "start":
 		w.start(subject)
@@ -123,9 +124,9 @@ func (w *world) run(command string) {
 		w.hosts[subject].crashed.Store(true)
 		w.hosts[subject].stop()
 	case "watch":
-		w.leaves[subject+at] = w.hosts[at].Join(service, subject, 0)
+		w.leaves[subject+at] = w.hosts[at].Join(service, subject, listener, 0)
 	case "resume":
-		w.leaves[subject+at] = w.hosts[at].Join(service, subject, w.version())
+		w.leaves[subject+at] = w.hosts[at].Join(service, subject, listener, w.version())
 	case "confirm":
 		w.hosts[at].Confirm(service, subject, w.version())
 	case "close", "break":
@@ -162,6 +163,7 @@ func (w *world) run(command string) {
 
 func TestCallersAreAwaited(t *testing.T) {
 	const setup = "start a; start b; weights; watch p a; confirm p a; "
+	const proxy = "close p a; resume old:80 a; "
 	for name, script := range map[string]string{
 		"it confirms":           "unconfirmed 0; weights; unconfirmed 1; missing 0; confirm p a; unconfirmed 0",
 		"it never confirms":     "weights; wait 100s; weights; unconfirmed 1; wait 20s; unconfirmed 0; weights; unconfirmed 0",
@@ -179,6 +181,13 @@ func TestCallersAreAwaited(t *testing.T) {
 		"it left before":        "close p a; stop a; start a; missing 0",
 		"the store is down":     "store down; break p a; wait 1h; store up; missing 1; wait 2m; missing 0",
 		"its weights are lost":  "lose p a; unconfirmed 1; weights; confirm p a; unconfirmed 0",
+
+		"a proxy restarts with its host":   proxy + "stop a; start a; missing 1; resume new:80 a; missing 0; weights; unconfirmed 1; confirm new:80 a; unconfirmed 0",
+		"a proxy restarts on another host": proxy + "break old:80 a; resume new:80 b; missing 0; wait 3s; close new:80 b; missing 0; empty",
+		"a proxy restarts twice":           proxy + "crash a; start a; resume new:80 a; crash a; start a; missing 1; resume last:80 a; missing 0",
+		"other callers start":              proxy + "break old:80 a; resume new:81 a; resume q a; missing 1",
+		"a predecessor is still connected": proxy + "weights; resume new:80 a; unconfirmed 1; close old:80 a; unconfirmed 0",
+		"a caller without a listener":      "break p a; resume q a; resume new:80 a; missing 1",
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/proxy"
 	"github.com/dodona-project/dodona/cmd/internal/sdnotify"
+	"github.com/dodona-project/dodona/internal/listenerid"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/shared/svidmetric"
 )
@@ -61,6 +62,8 @@ $DONA_PROXY_FLAGS has the flags that apply unless the command line sets them.`,
 }
 
 func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
+	var listenerID listenerid.ID
+	ctx = listenerid.NewContext(ctx, &listenerID)
 	w, err := workload.Dial(ctx, a, workload.Options{Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, CacheDir: f.cacheDir, Enroll: f.enroll},
 		dona.WithZone(cmp.Or(f.zone, a.Getenv("DONA_ZONE"))),
 		dona.WithStreamGrace(f.streamGrace), dona.WithOutlierEjection(dona.OutlierConfig{Disabled: !f.outliers}))
@@ -100,6 +103,7 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 	if err := l.open(a, f); err != nil {
 		return err
 	}
+	listenerID.Set(l.public.Addr())
 	server, err := proxy.New(w.Client, config)
 	if err != nil {
 		return cliapp.Usagef("%v", err)
