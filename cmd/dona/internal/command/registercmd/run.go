@@ -165,7 +165,9 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			w.Log.Warn("cannot create --done-file", "error", err)
 		}
 	}
-	defer background(ctx, func(ctx context.Context) { followVariant(ctx, a, w, o.Endpoint, progress(w.Log, done)) })()
+	defer background(ctx, func(ctx context.Context) {
+		followVariant(ctx, a, w, o.Endpoint, progress(w.Log, o.Endpoint.Rehearse, done))
+	})()
 
 	err = o.supervise(running, w, func(code int) int {
 		if code == cliapp.ExitOK || code == cliapp.ExitRolledBack { // a service manager would not restart

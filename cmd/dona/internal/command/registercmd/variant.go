@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -14,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -56,10 +59,13 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 
 // progress returns a function that logs a variant's progress. When the variant is no longer
 // required, it calls stop with the result of dona run.
-func progress(log *slog.Logger, stop context.CancelCauseFunc) func(*donav1.VariantStatus) bool {
+func progress(log *slog.Logger, rehearse bool, stop context.CancelCauseFunc) func(*donav1.VariantStatus) bool {
 	var printed render.Printed
 	var warnings render.Warned
 	var warned bool
+	warnNoRehearsal := sync.OnceFunc(func() {
+		log.Warn("the rollout runs without a rehearsal despite --rehearse; upgrade hosts older than 0.5.0, or check the service's rehearse setting")
+	})
 	return func(v *donav1.VariantStatus) bool {
 		if v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {
 			return false
@@ -70,6 +76,9 @@ func progress(log *slog.Logger, stop context.CancelCauseFunc) func(*donav1.Varia
 		for _, warning := range warnings.Add(render.CurrentRollout(v)) {
 			log.Warn(warning)
 		}
+		if rehearse && lacksRehearsal(v) {
+			warnNoRehearsal()
+		}
 		if v.GetStop() {
 			stop(verdict(v))
 		} else if !v.GetAutomatic() && !warned {
@@ -78,6 +87,13 @@ func progress(log *slog.Logger, stop context.CancelCauseFunc) func(*donav1.Varia
 		}
 		return v.GetStop()
 	}
+}
+
+// lacksRehearsal reports whether a variant's automatic rollout is running without that check.
+func lacksRehearsal(v *donav1.VariantStatus) bool {
+	isRehearsal := func(result *donav1.AnalysisResult) bool { return result.GetName() == rehearsal.CheckName }
+	rollingOut := v.GetAutomatic() && v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT
+	return rollingOut && !slices.ContainsFunc(v.GetRollout().GetAnalysis(), isRehearsal)
 }
 
 func verdict(v *donav1.VariantStatus) *cliapp.Error {
