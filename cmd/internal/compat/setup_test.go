@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/systest"
@@ -30,6 +31,7 @@ func testUpgradeAfterSetup(t *testing.T, released version) {
 		must(t, err)
 		args = append(args, absolute)
 	}
+	args = append(args, strconv.FormatBool(since050(released)))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*patience)
 	defer cancel()
 	s := systest.New(t, "")

@@ -75,6 +75,9 @@ func upgrade(d *deployment, released version, stop func()) {
 	if since040(released) {
 		checks = append(checks, d.storeComparisons(released))
 	}
+	if since050(released) {
+		checks = append(checks, d.storeRememberedPages(released))
+	}
 	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
 	d.configureService()
 	d.dona("ingress set checkout shop.test/api --region eu")

@@ -52,6 +52,9 @@ func before030(v version) bool { return v.name == "0.1.0" || v.name == "0.2.0" }
 // since040 selects the releases with the compare gate, replays and dona setup.
 func since040(v version) bool { return !before030(v) && v.name != "0.3.0" }
 
+// since050 selects the releases with rehearsals, and with several sites on one machine.
+func since050(v version) bool { return since040(v) && v.name != "0.4.0" }
+
 // eachReleaseIf is eachRelease for the selected releases.
 func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testing.T, released version)) {
 	t.Parallel()

@@ -30,6 +30,17 @@ var earlyRows = map[string]struct{ actions, changes int }{
 	"0.3.0": {actions: 26, changes: 52},
 }
 
+// knownBreaks has the only later required actions that may have the class break, by release and
+// by their "If you" column. The next release shipped them, so undoing one would be another break.
+var knownBreaks = map[string][]string{
+	"0.4.0": {
+		"Set `evidence_wait` together with your own steps",
+		"Enable a flag by editing an export in which it is a kill switch",
+		"Check proxies at a vendor that blocks an account for too many connections",
+		"Give `dona run` or `dona register` less time to stop than `--drain-timeout`",
+	},
+}
+
 var (
 	releaseRow  = regexp.MustCompile("(?m)^\\| ([0-9.]+) \\| `[0-9a-f]{40}` \\|")
 	tableHeader = regexp.MustCompile(`(?m)^\|.*\n\|[-|]+\n`)
@@ -83,6 +94,9 @@ func checkPromise(upgrade, changes string) error {
 		case early:
 			problems = append(problems, checkClosed(actionsHeading+version, actions, limit.actions), checkClosed(changesHeading+version, changed, limit.changes))
 		default:
+			for _, condition := range knownBreaks[version] { // each is exempt once
+				actions = strings.Replace(actions, "| break | "+condition+" |", "| optional | "+condition+" |", 1)
+			}
 			problems = append(problems, checkRows(actions, 3, "security", "optional"), checkRows(changed, 2, "addition", "correction", "security"))
 		}
 	}
@@ -120,6 +134,7 @@ func TestNoNewBreaks(t *testing.T) {
 func TestBreaksAreDetected(t *testing.T) {
 	const action, change = "| Class | If you | What to do |\n|---|---|---|\n", "| Class | Change |\n|---|---|\n"
 	hash := " | `" + strings.Repeat("a", 40) + "` |\n"
+	known := "| break | " + knownBreaks["0.4.0"][0] + " | B |\n"
 	for name, c := range map[string]struct {
 		actions, earlyActions, changes string
 		valid                          bool
@@ -128,6 +143,9 @@ func TestBreaksAreDetected(t *testing.T) {
 		"allowed actions":          {actions: action + "| security | A | B |\n| optional | C | D |", valid: true},
 		"allowed changes":          {changes: change + "| addition | A |\n| correction | B |\n| security | C |", valid: true},
 		"early break":              {earlyActions: action + "| break | A | B |", valid: true},
+		"known break":              {actions: action + known, valid: true},
+		"known break, twice":       {actions: action + known + known},
+		"break beside a known one": {actions: action + known + "| break | A | B |"},
 		"break":                    {changes: change + "| break | A |"},
 		"break in a subsection":    {changes: "### Flags\n\n" + change + "| break | A |"},
 		"change without a class":   {changes: change + "| A |"},

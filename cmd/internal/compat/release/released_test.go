@@ -27,11 +27,7 @@ var harnessEdits = []correction{
 
 // newWarnings exempt one warning each from a test that expects none. Input that was accepted may
 // get a warning, if the list of changes has it. The test still checks the exit code.
-var newWarnings = []correction{{
-	File: "cmd/internal/systest/cli/flag_warnings_test.go",
-	Old:  `script)); strings.Contains(out, "warning")`,
-	New:  `script)); strings.Count(out, "warning") > strings.Count(out, "warning: web: rollout: with custom steps")`,
-}}
+var newWarnings []correction
 
 // quickTests cover the most commands and file formats in the least time.
 const quickTests = "^Test(Scripts|AgainstTheHost|StoreAgainstTheHost|DeclarativeGuide|ServiceFileDirectories|ServiceFileEdits|ValueFlagCommands)$"

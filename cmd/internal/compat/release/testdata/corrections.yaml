@@ -6,7 +6,3 @@
 #     old: text that occurs once in that file
 #     new: its replacement
 corrections:
-  - change: The list of built-in analysis plugins
-    file: cmd/dona/internal/cli/testdata/host/plugin.txt
-    old: "available: dona-compare, exec"
-    new: "available: dona-compare, dona-rehearsal, exec"

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Usage: upgrade.sh RELEASED-BIN RELEASED-SOURCE CURRENT-BIN CURRENT-SOURCE
+# Usage: upgrade.sh RELEASED-BIN RELEASED-SOURCE CURRENT-BIN CURRENT-SOURCE SEVERAL-SITES
 #
 # Sets up a website with the released programs, and upgrades it. Run it in an empty directory, as
 # PID 1 of new user, mount and network namespaces: it covers /etc and other system directories.
+# SEVERAL-SITES is true if the release supports a second site and rehearsals, and otherwise false.
 set -euo pipefail
 [ $$ = 1 ] || { echo "This script must run in private namespaces." >&2; exit 1; }
-work=$PWD
+work=$PWD several_sites=$5
 
 fail() { echo "FAIL: $*"; exit 1; }
 
@@ -23,7 +24,7 @@ ip address add 10.0.0.1/32 dev lo
 for dir in /etc /run /srv /usr/lib/systemd /usr/sbin /var/cache /var/lib; do mount -t tmpfs none $dir; done
 mkdir -p /etc/{dona,ssl/certs} /run/{logs,systemd/system,units} /usr/lib/systemd/system
 mount --bind logs /run/logs
-echo "127.0.0.1 localhost shop.test www.shop.test blog.test" >/etc/hosts
+echo "127.0.0.1 localhost shop.test www.shop.test blog.test wiki.test" >/etc/hosts
 export PATH=/usr/sbin:$PATH
 
 # The namespace has one user, who stands for all.
@@ -62,6 +63,7 @@ expect_site() {
   expect_response shop.test "$1"
   certificate=$(openssl s_client -connect shop.test:443 </dev/null 2>/dev/null | openssl x509 -noout -fingerprint)
   [ "$certificate" = "${first_certificate:=$certificate}" ] || fail "the certificate has changed"
+  if $several_sites; then expect_response wiki.test wiki; fi
 }
 
 openssl req -config <(printf '[req]\ndistinguished_name=req\n') -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
@@ -81,6 +83,10 @@ echo GREETING=hello >>/etc/dona/web.env
 sed -i 's/--sticky/& --metrics-listen 127.0.0.1:9100/' /etc/dona/dona-proxy.env
 systemctl restart dona-proxy.service
 release v1
+if $several_sites; then
+  mkdir -p /srv/wiki/v1
+  dona setup wiki --domain wiki.test --start v1 -- "$work/current/bin/site" -variant wiki
+fi
 expect_site "v1 hello"
 cat /etc/dona/*.env >edited.env
 kill -STOP $pebble # so that only the stored certificate can work
@@ -90,6 +96,7 @@ install_package current
 systemctl restart dona-host.service
 systemctl restart dona-proxy.service
 systemctl restart web@v1.service
+if $several_sites; then systemctl restart wiki@v1.service; fi
 expect_site "v1 hello"
 dona store check
 
@@ -119,6 +126,9 @@ echo "== Release another version"
 release v2
 until dona rollout promote web --all 2>/dev/null; do sleep 0.2; done
 expect_site "v2 hello"
+rehearses=false
+if [[ $(dona export web) = *"rehearse: true"* ]]; then rehearses=true; fi
+[ $rehearses = "$several_sites" ] || fail "the upgrade has changed rehearse to $rehearses"
 
 echo "== Join a second machine with the release's invitation"
 unshare --mount bash -ec '
