@@ -195,6 +195,7 @@ func (o *operation) addDryRun(ctx context.Context, in input) {
 			result.Detail = skipped.Error()
 			return result
 		}
+		_ = o.Plugins.Await(ctx, plugins.KindAnalysis, q.Provider) // it starts on first use; the call reports a failure
 		reply := plugintrial.Evaluate(ctx, o.Plugins, req)
 		if recent != nil && reply.Verdict == donav1.Verdict_VERDICT_PASS {
 			expand(recent)
