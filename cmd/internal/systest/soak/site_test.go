@@ -44,9 +44,10 @@ var (
 // operator works during the faults.
 type site struct {
 	*deployment
-	link     *systest.Link // of all instances
-	identity string
-	gate     string
+	link      *systest.Link // of all instances
+	identity  string
+	gate      string
+	rehearses bool
 
 	abandoned atomic.Bool // after a violation, the test no longer knows what should happen
 	forgotten atomic.Bool // a fault has erased versions from the store, so the hosts cannot retire them
@@ -69,6 +70,7 @@ func deploySite(d *deployment) *site {
 	if !hasCompareGate || operations[d.scenario.operation].anyGate {
 		s.gate = "gate: " + d.scenario.gate + ", min_requests: 5, max_error: 30"
 	}
+	s.rehearses = d.scenario.rehearses() && strings.Contains(string(d.MustDona("run --help")), "--rehearse")
 	d.MustDona("apply -f " + s.serviceFile(shortStep, shortStandby))
 	s.expect(s.newVersion())
 	s.startInstances(s.current, siteInstances)
@@ -184,7 +186,11 @@ func (s *site) serviceFile(step, standby time.Duration) string {
 ingress: [{host: site.test}]
 rollout: {auto: true, %s, steps: [50, 100], step: %s, standby: %s}
 `
-	return s.Write("site.yaml", fmt.Sprintf(format, s.gate, step, standby))
+	checks := s.gate
+	if s.rehearses {
+		checks += ", rehearse: true, rehearse_paths: [/about]"
+	}
+	return s.Write("site.yaml", fmt.Sprintf(format, checks, step, standby))
 }
 
 func (s *site) configure(step, standby time.Duration) {
@@ -390,6 +396,9 @@ func (s *site) releaseAfterFaults() {
 		s.settle()
 	}
 	s.release()
+	if s.rehearses {
+		s.requireRehearsal(s.current)
+	}
 	s.settle()
 }
 
