@@ -93,7 +93,11 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		return err
 	}
 	listener := listenerOf(ctx, req)
-	listed := &listedWatch{Sender: stream, join: func() func(bool) { return s.Watchers.Join(req.Service, client, listener, req.LastVersion) }}
+	listed := &listedWatch{Sender: stream, join: func() func(bool) {
+		leave := s.Watchers.Join(req.Service, client, listener, req.LastVersion)
+		s.Watchers.SetSupportsPreviews(req.Service, client, req.SupportsPreviews)
+		return leave
+	}}
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
 	listed.end(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
 	return err

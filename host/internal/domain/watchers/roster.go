@@ -53,6 +53,7 @@ type caller struct {
 	version     uint64    // the snapshot that it uses; 0 for a client that never reports one
 	missingAt   time.Time // when its last watch broke or, if reportsOnly, it last confirmed a snapshot
 	behindSince time.Time // zero while it has confirmed the weights
+	previews    bool      // it follows preview tokens
 }
 
 // New returns a Roster, which writes nothing until Run.
@@ -153,6 +154,7 @@ func (r *Roster) Confirm(service, client string, version uint64) {
 func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Info, now time.Time) []*statev1.WatcherGroup {
 	type state struct {
 		confirmed, missing, reportsOnly bool
+		previews                        bool
 		sinceMS                         int64
 	}
 	// Rounding keeps the record unchanged from one write to the next.
@@ -165,7 +167,7 @@ func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Inf
 			continue
 		}
 		lost := c.version > info.Kept && c.version < info.First // in a failover
-		s := state{confirmed: c.version >= weightsVersion && !lost, missing: c.watches == 0, reportsOnly: c.reportsOnly}
+		s := state{confirmed: c.version >= weightsVersion && !lost, missing: c.watches == 0, reportsOnly: c.reportsOnly, previews: c.previews}
 		since := c.waitingSince(s.confirmed)
 		if !since.IsZero() {
 			s.sinceMS = later(since, r.availableAt).Add(skew).Truncate(time.Second).UnixMilli()
@@ -187,6 +189,7 @@ func (r *Roster) ownGroups(service string, weightsVersion uint64, info store.Inf
 			g.WeightsVersion = weightsVersion
 			g.StoreFirst = info.First
 		}
+		g.SupportsPreviews = s.previews
 		groups = append(groups, g)
 	}
 	slices.SortFunc(groups, func(a, b *statev1.WatcherGroup) int { return slices.Compare(a.Clients, b.Clients) })
