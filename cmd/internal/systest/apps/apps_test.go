@@ -64,8 +64,7 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-func TestReleases(t *testing.T) {
-	requireTarget(t)
+func requireOnlyLoopback(t *testing.T) {
 	interfaces, err := net.Interfaces()
 	systest.Must(t, err)
 	for _, device := range interfaces {
@@ -73,6 +72,11 @@ func TestReleases(t *testing.T) {
 			t.Fatalf("%s is up, but the applications must have only loopback; run make test-apps", device.Name)
 		}
 	}
+}
+
+func TestReleases(t *testing.T) {
+	requireTarget(t)
+	requireOnlyLoopback(t)
 	cluster := systest.New(t, systest.Programs(t)).StartClusterOn(nil, "", "host")
 	browser := startBrowser(t, cluster.System)
 
