@@ -360,12 +360,15 @@ func TestApplyGrantsNoExtraPermissions(t *testing.T) {
 		"rollout: {analysis: [{name: q, query: up, max: 1, prometheus_url: 'http://127.0.0.1:1'}]}",
 		"rollout: {analysis: [{name: q, provider: away, config: {key: 'secret:KEY'}}]}",
 		"variant: v2", // the admin's template queries a server that is not configured
+		"variant: v2\nrollout: {accept: [slow:/a]}",
 		"---\nservice: web2",
 	} {
 		deployer.expectProblems(serviceFile("service: web\nflags: {allowed: {}}\n"+setting), denied)
 	}
 	deployer.expectProblems(serviceFile("service: web", withPrune), denied, denied, denied, denied)
 
+	deployer.apply(acceptFile("[slow:/a]")) // keeps the admin's checks
+	deployer.apply(acceptFile("[]"))
 	deployer.apply(strings.Replace(deployer.export(), "12.5%", "50%", 1))
 	admin.expectUnchanged(strings.Replace(full, "12.5%", "50%", 1))
 	deployer.apply("service: web\nvariant: v2\nrollout: {}\npolicy: {probe: http}")

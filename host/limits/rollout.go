@@ -86,6 +86,9 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "paths that Dodona never requests or repeats, including those below them",
 		Description: "Paths that Dodona never requests or repeats, including those below them.",
 	}, {
+		Field: "accept", Key: "accept", Value: &r.Accept, Max: comparison.MaxAccepted,
+		Description: "Intended differences from stable, such as not-found:GET /old or denied:/admin/**. A rollout section with only this key keeps the other stored settings.",
+	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
 		Usage:       "the service gets no requests: decide on queries or approvals, or with --gate compare on health alone",
 		Description: "The service gets no requests: decide on queries or approvals, or with the compare gate on health alone.",

@@ -7,7 +7,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
-	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -19,12 +18,9 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// maxDifferences is how many differences a variant can have accepted.
-const maxDifferences = 16
-
 func checkAccept(req *donav1.ControlRolloutRequest) error {
-	if n := len(req.GetDifferences()); n > maxDifferences {
-		return refusal.Field("differences", "must have at most %d entries, got %d", maxDifferences, n)
+	if n := len(req.GetDifferences()); n > comparison.MaxAccepted {
+		return refusal.Field("differences", "must have at most %d entries, got %d", comparison.MaxAccepted, n)
 	}
 	for i, text := range req.GetDifferences() {
 		if err := cmp.Or(comparison.CheckDifference(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
@@ -34,36 +30,6 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 	return refusal.Check("variant", limits.OptionalName(req.GetVariant()))
 }
 
-// namedDifferences returns the valid names that the plugin of a deciding check gave its breach.
-func (c Check) namedDifferences() []string {
-	if c.Verdict != Breach || c.advisory {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(c.Result.Took.Differences), func(name string) bool { return comparison.CheckDifference(name) != nil })
-}
-
-// differencesOf names what a plugin found in a rollout, or else what the compare gate did.
-func differencesOf(r *statev1.Rollout) []string {
-	if named := r.GetBreachDifferences(); len(named) > 0 {
-		return named
-	}
-	return withoutEmpty([]string{differenceOf(r)})
-}
-
-// differenceOf names what looks worse in a live rollout, or what the compare gate rolled back.
-func differenceOf(r *statev1.Rollout) string {
-	i := verdict.PlanOf(r.GetSpec()).ComparisonQuery()
-	if i < 0 || i >= len(r.GetAnalysisState()) {
-		return ""
-	}
-	breached := i < len(r.GetAnalysis()) && r.GetAnalysis()[i].GetVerdict() == donav1.Verdict_VERDICT_BREACH
-	if !breached && !phaseOf(r.GetState()).Live() {
-		return ""
-	}
-	// Hosts up to 0.4.0 recorded it only in the plugin's state.
-	return cmp.Or(r.GetDifference(), comparison.ParseAssessment(r.GetAnalysisState()[i]).Difference)
-}
-
 // accept records deliberate differences of a variant, before, during or after its rollout.
 func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) error {
 	service, r := req.GetService(), &statev1.Rollout{}
@@ -71,7 +37,7 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 		return err
 	}
 	variant := cmp.Or(req.GetVariant(), r.GetSpec().GetCanaryVariant())
-	accepted, err := rollouts.Accepted(tx, service, variant)
+	accepted, err := rollouts.AcceptedFor(tx, service, variant)
 	if err != nil {
 		return err
 	}
@@ -92,9 +58,9 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	case len(added) == 0:
 		added = found
 	}
-	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(accepted, added))))
-	if len(all) > maxDifferences {
-		return precondition("differences", "would exceed the limit of %d for one variant: accept a symptom for all routes instead", maxDifferences)
+	all := rollouts.Union(accepted, added)
+	if len(all) > comparison.MaxAccepted {
+		return precondition("differences", "would exceed the limit of %d for one variant: accept a prefix, or a symptom for all routes instead", comparison.MaxAccepted)
 	}
 	if err := rollouts.SaveAccepted(tx, service, variant, all); err != nil {
 		return err
@@ -103,11 +69,11 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if err := c.o.Audit.Append(tx, service, audit.Entry{Kind: "difference.accept", Actor: actor, Detail: detail}); err != nil {
 		return err
 	}
-	stillDiffers := len(found) == 0 || slices.ContainsFunc(found, func(name string) bool { return !classify.Covers(all, name) })
+	covers := func(names []string) bool { return len(names) > 0 && len(classify.Uncovered(all, names)) == 0 }
 	switch {
 	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted): // the counts so far include the difference
 		return c.compareAgain(tx, service, r)
-	case phase == RolledBack && !stillDiffers:
+	case phase == RolledBack && (covers(found) || covers(r.GetAllDifferences())):
 		return c.retryAccepted(tx, actor, service, variant)
 	}
 	return nil

@@ -405,11 +405,14 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if d.Next.Phase == Promoted {
-		accepted, err := rollouts.Accepted(tx, service, d.Next.Plan.Canary)
+		accepted, err := rollouts.AcceptedIn(tx, next)
 		if err != nil {
 			return nil, err
 		}
 		next.Accepted = accepted
+	}
+	if err := c.recordDifferences(tx, next, d); err != nil {
+		return nil, err
 	}
 	if d.Quarantine {
 		if err := c.o.Service.Quarantine(tx, service, d.Next.Plan.Canary, d.Next.ID, d.Next.Reason); err != nil {

@@ -46,7 +46,14 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 	if err != nil {
 		return nil, err
 	}
+	declared, err := c.declared(tx, spec.Service)
+	if err != nil {
+		return nil, err
+	}
 	shared.Rehearsal, err = c.rehearsalInput(tx, spec.Service, spec)
+	if in := shared.Rehearsal; in != nil {
+		in.Accepted = rollouts.Union(in.Accepted, spec.Accept, declared)
+	}
 	canary, canaryErr := c.variants.Addresses(tx, spec.Service, r.Spec.CanaryVariant)
 	stable, stableErr := c.variants.Addresses(tx, spec.Service, r.Spec.StableVariant)
 	shared.DryRun, shared.CanaryAddresses, shared.StableAddresses = true, canary, stable

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +47,8 @@ type evaluator struct {
 	// The plugin's last state, and whether it contains a secret. Used only while busy.
 	state   []byte
 	private bool
+
+	differences []string // of the latest result, so that each is logged once
 }
 
 // evaluate starts every query of a live rollout that is due.
@@ -128,6 +131,10 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	}
 	if comparison.IsGate(req.GetQuery()) && !result.Took.failed {
 		result.summarize(q, req)
+	}
+	if !slices.Equal(e.differences, result.Took.Differences) {
+		e.differences = result.Took.Differences
+		c.logUnknownDifferences(key.service, q, result.Took)
 	}
 	e.state, e.private = result.Took.State, result.Took.privateState
 	if wait, err = c.publish(ctx, key, q, result); err != nil {

@@ -76,6 +76,8 @@ func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []
 		}
 	}
 	err = cmp.Or(err, rollouts.LoadOptional(tx, rollouts.Key(service), &r))
+	warnings, acceptErr := rollouts.AcceptWarnings(tx, &r, template.GetAccept())
+	err = cmp.Or(err, acceptErr)
 	if !phaseOf(r.State).Live() {
 		r.Reset()
 	}

@@ -359,6 +359,9 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	if err != nil {
 		return nil, err
 	}
+	if err := c.carryAccepted(tx, r, before); err != nil {
+		return nil, err
+	}
 	if c.variants.Fleet != nil {
 		if r.StableRegions, err = c.variants.Fleet.EligibleRegions(tx, service, s.Plan.Stable); err != nil {
 			return nil, err

@@ -80,7 +80,7 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 	if plan := verdict.PlanOf(req); !plan.HasDecidingCheck() {
 		return refusal.Field(fmt.Sprintf("analysis[%d]", plan.ComparisonQuery()), "is an advisory comparison, so nothing would decide: add a check that is not advisory, an approval or max_error")
 	}
-	return cmp.Or(checkRoutes(req.GetRoutes()), checkNoTraffic(req), checkRehearsal(req))
+	return cmp.Or(checkRoutes(req.GetRoutes()), checkNoTraffic(req), checkRehearsal(req), checkAcceptList(req))
 }
 
 // checkInterval requires at least one measurement in each step that a query applies to.

@@ -27,7 +27,7 @@ func rehearsalSettings(tx store.ReadTx, service string, weights []*donav1.Varian
 	if err := rollouts.LoadOptional(tx, rollouts.Key(service), &r); err != nil || !r.Spec.GetRehearse() {
 		return settingsOfTemplate(&template), err
 	}
-	accepted, err := rollouts.Accepted(tx, service, r.Spec.CanaryVariant)
+	accepted, err := rollouts.AcceptedIn(tx, &r)
 	return &donav1.RehearsalSettings{
 		Exclude:       slices.Compact(slices.Sorted(slices.Values(slices.Concat(template.RehearseExclude, r.Spec.RehearseExclude)))),
 		CanaryVariant: r.Spec.CanaryVariant, StableVariant: r.Spec.StableVariant, Accepted: accepted,

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net/url"
-	"slices"
 	"strings"
 )
 
@@ -63,6 +62,12 @@ func Page(route string, query uint32) string {
 	return fmt.Sprintf("%s%s%08x", route, querySeparator, query)
 }
 
+// NoQuery stands for the query of a page that has none, where 0 would mean its whole route.
+const NoQuery = 1
+
+// ExactPage is Page for one request. Its result is never the name of a whole route.
+func ExactPage(route string, query uint32) string { return Page(route, max(query, NoQuery)) }
+
 // SplitPage returns the route of a page, and the rest of its name.
 func SplitPage(page string) (route, rest string) {
 	route, _, _ = strings.Cut(page, querySeparator)
@@ -78,21 +83,6 @@ func RouteHash(name string) (hash uint32) {
 		}
 	}
 	return Hash(route)
-}
-
-// Covers reports whether a list of accepted differences includes one. Each is SYMPTOM or
-// SYMPTOM:PAGE. A route includes its pages, and matches its private name.
-func Covers(accepted []string, difference string) bool {
-	symptom, page, _ := strings.Cut(difference, ":")
-	_, query := SplitPage(page)
-	return slices.ContainsFunc(accepted, func(entry string) bool {
-		acceptedSymptom, acceptedPage, hasPage := strings.Cut(entry, ":")
-		if acceptedSymptom != symptom || !hasPage {
-			return acceptedSymptom == symptom
-		}
-		_, acceptedQuery := SplitPage(acceptedPage)
-		return RouteHash(acceptedPage) == RouteHash(page) && (acceptedQuery == "" || acceptedQuery == query)
-	})
 }
 
 // IsHidden reports whether a path or route names a dot file, such as /.env. No site is required

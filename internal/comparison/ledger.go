@@ -21,7 +21,7 @@ const (
 	// wholeRoute is the query of the row that covers all pages of a route, and noQuery that of the
 	// page without a query.
 	wholeRoute = 0
-	noQuery    = 1
+	noQuery    = classify.NoQuery
 
 	// An outage has outageFailures among the last eight requests for pages that had worked, the
 	// latest within outageTime.

@@ -122,7 +122,7 @@ func (c Call) page() string {
 	if c.Symptom == classify.None { // no difference has to be matched
 		return c.Route
 	}
-	return classify.Page(c.Route, cmp.Or(c.Sample.GetQuery(), noQuery))
+	return classify.ExactPage(c.Route, c.Sample.GetQuery())
 }
 
 func (c Call) asNormal() Call {

@@ -53,8 +53,10 @@ func CheckDifference(text string) error {
 		return fmt.Errorf("must be SYMPTOM or SYMPTOM:ROUTE, with one of the symptoms %s", strings.Join(names, ", "))
 	}
 	method, path, _ := strings.Cut(route, " ")
-	grpc := path == "" && strings.HasPrefix(route, "/") && strings.Count(route, "/") == 2
-	if hasRoute && (len(route) > classify.MaxRouteLen || !grpc && (!strings.HasPrefix(path, "/") || method != strings.ToUpper(method))) {
+	anyMethod := path == "" && strings.HasPrefix(route, "/")
+	hasMethod := strings.HasPrefix(path, "/") && method == strings.ToUpper(method)
+	valid := len(route) <= classify.MaxRouteLen+len(classify.Page("", 1)) && (anyMethod || hasMethod)
+	if hasRoute && !valid {
 		return fmt.Errorf("must name a route as dona rollout report does, such as %q", name+":GET /orders/*")
 	}
 	return nil

@@ -59,6 +59,11 @@ func (p *page) isPublic() bool {
 	return p.isRequired() || served && !p.reference.requiresLogin()
 }
 
+// exactName is what accepted differences are matched with. It may be confidential.
+func (p *page) exactName() string {
+	return classify.ExactPage(classify.Route(http.MethodGet, p.url.Path), classify.Query(p.url.RawQuery))
+}
+
 // route is the name under which a difference is accepted.
 func (p *page) route() string {
 	route := classify.Route(http.MethodGet, p.url.Path)

@@ -109,7 +109,7 @@ func (r *run) lossOf(p *page, w *view) *loss {
 }
 
 func (r *run) isAccepted(p *page, symptom string) bool {
-	return classify.Covers(r.accepted, symptom+":"+p.route())
+	return classify.Covers(r.accepted, symptom+":"+p.exactName())
 }
 
 // hasWaited reports whether both a probe's time to start and the rollout's warm-up are over.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -166,6 +167,10 @@ func (r *run) evidence() []byte {
 	}
 	for key, lines := range lists {
 		lists[key] = append([]string{}, lines[:min(len(lines), maxListed)]...)
+	}
+	if differing := r.pagesWhere(isDifferent); len(differing) > 0 {
+		entries := r.entries(differing)
+		lists[acceptKey] = entries[:min(len(entries), comparison.MaxAccepted)]
 	}
 	var text strings.Builder
 	encoder := json.NewEncoder(&text)

@@ -26,6 +26,9 @@ func (s Style) RolloutReport(d *donav1.RolloutDetail) []string {
 	for _, t := range r.tables {
 		out = append(append(out, ""), t.lines(s)...)
 	}
+	if advice := AcceptAdvice(d.GetStatus()); len(advice) > 0 {
+		out = slices.Concat(out, []string{""}, advice)
+	}
 	return out
 }
 
@@ -44,6 +47,9 @@ func MarkdownReport(d *donav1.RolloutDetail) []string {
 				out = append(out, strings.Repeat("|---", len(row))+"|")
 			}
 		}
+	}
+	if advice := AcceptAdvice(d.GetStatus()); len(advice) > 0 { // no line of it can start with a fence
+		out = slices.Concat(out, []string{"", "```text"}, advice, []string{"```"})
 	}
 	return append(out, "")
 }

@@ -118,6 +118,9 @@ func (s Style) Block(r Rollout) []string {
 		out = append(out, fmt.Sprintf("  canary   %d abandoned, %d waiting, %d open streams, %d crashes",
 			st.GetCanaryAbandoned(), st.GetCanaryWaiting(), st.GetCanaryStreams(), st.GetCanaryCrashes()))
 	}
+	if names := accepted(st); names != "" {
+		out = append(out, "  accepted "+names)
+	}
 	if notice := attention(st); notice != "" {
 		out = append(out, "  warning  "+s.Warn(notice))
 	}

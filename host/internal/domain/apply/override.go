@@ -16,6 +16,10 @@ type RolloutPlane struct{ *service.Plane }
 // their secrets. After an error, the template is unusable.
 func (RolloutPlane) OverrideTemplate(template *donav1.StartRolloutRequest, text string) error {
 	return strict.Read("rollout", []byte(text), func(v strict.Value) {
+		if onlyAccepts(v) {
+			v.Fields(strict.Fields{acceptKey: acceptCodec(&template.Accept).read})
+			return
+		}
 		allowed := v.Valid(func(v strict.Value) {
 			for _, key := range []string{"auto", "gate", "analysis", "standby", "min_capacity"} {
 				if has(v, key) {

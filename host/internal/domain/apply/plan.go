@@ -57,6 +57,9 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	desired := *p.resolveFlags()
 	p.rollout = p.resolveTemplate()
 	p.lintSteps(p.rollout)
+	if err := p.lintAcceptList(ctx); err != nil {
+		return nil, err
+	}
 	desired.rollout = p.rollout
 	// The host sets this for new services, so a file that omits it has not drifted.
 	desired.upstreamTimeoutMs = cmp.Or(desired.upstreamTimeoutMs, stored.upstreamTimeoutMs)
@@ -130,6 +133,8 @@ func (p *plan) compare(stored, desired *spec) {
 		switch text := next.text(); {
 		case old.isDefault() && next.isDefault(), text == shownBefore[path].text(), compareSecrets && text == old.text():
 			continue
+		case path == "rollout" && p.doc.onlyAccepts() && text == old.text(): // the caller supplied no secret
+			continue
 		case old == nil:
 			record(path, "create")
 		case old.flag().GetType() != next.flag().GetType() && !p.request.Prune:
@@ -149,9 +154,10 @@ func (p *plan) checkSteps(ctx context.Context) error {
 		return nil
 	}
 	for _, s := range p.steps {
-		err := p.caller.Authorize(s.request)
+		request := p.authored(s.request)
+		err := p.caller.Authorize(request)
 		if err == nil {
-			err = p.checkPlugins(ctx, s.request)
+			err = p.checkPlugins(ctx, request)
 		}
 		if err := p.doc.report(err, s.keys...); err != nil {
 			return err

@@ -13,6 +13,9 @@ import (
 // resolveTemplate is resolveGate that also keeps a stored rehearse setting. dona run may have set
 // that, so a file that omits it has not drifted.
 func (p *plan) resolveTemplate() *donav1.StartRolloutRequest {
+	if p.doc.onlyAccepts() {
+		return p.withAcceptList(p.base.template)
+	}
 	template, stored := p.resolveGate(), p.base.template
 	if template == nil || stored == nil || template.Rehearse != nil {
 		return template

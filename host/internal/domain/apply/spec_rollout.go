@@ -41,6 +41,8 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 			if limits.SelectGate(implied, ""); len(implied.Analysis) > len(r.Analysis) {
 				c = c.with(explicit)
 			}
+		case acceptKey:
+			c = acceptCodec(&r.Accept)
 		case "max_error":
 			c = percentage(&maxError)
 		default:

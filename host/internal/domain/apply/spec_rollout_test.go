@@ -125,8 +125,8 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 	all := compare(allFlags, allKeys)
 	all.NoTraffic = compare("--reshuffle --no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
 
-	// These fields are options of one run, an older form of schedule, the absence of max, and a key without a flag.
-	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto", "share_limit"}
+	// These fields are options of one run, an older form of schedule, the absence of max, and keys without a flag.
+	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto", "accept", "share_limit"}
 	check := proto.CloneOf(all.Analysis[0])
 	proto.Merge(check, all.Analysis[1])
 	for _, m := range []proto.Message{all, check, all.Schedule[0], all.Routes[0]} {

@@ -121,6 +121,8 @@ func (p *plan) chooseStable() string {
 // secrets of a stored template without supplying them.
 func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
 	switch {
+	case p.doc.onlyAccepts() && !p.caller.Admin:
+		return p.withAcceptList(p.redacted(stored).rollout)
 	case p.change("rollout") != nil:
 		return p.rollout
 	case p.caller.Admin:
@@ -133,7 +135,8 @@ func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparison.Selected(r) {
 		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
 	}
-	if p.base.template.GetAuto() && p.rollout != nil && !p.doc.hasRolloutKey("auto") {
+	endsAuto := p.base.template.GetAuto() && p.rollout != nil && !p.rollout.Auto
+	if endsAuto && !p.doc.hasRolloutKey("auto") {
 		p.warn("this turns off automatic rollouts, because rollout replaces the whole template; to keep them, add auto: true")
 	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest

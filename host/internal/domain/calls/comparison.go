@@ -20,7 +20,7 @@ func loadRecorder(tx store.ReadTx, service string, r *statev1.Rollout) (comparis
 	err := rollouts.LoadOptional(tx, ComparisonKey(service, r.GetId()), recorder.ComparisonState)
 	if err == nil && recorder.All == nil && recorder.Final == nil {
 		var accepted []string
-		accepted, err = rollouts.Accepted(tx, service, r.GetSpec().GetCanaryVariant())
+		accepted, err = rollouts.AcceptedIn(tx, r)
 		recorder = comparison.NewRecorder(append(verdict.PlanOf(r.GetSpec()).LimitedSymptoms(), accepted...))
 	}
 	recorder.BeginStep(time.UnixMilli(r.GetStepStartedUnixMs()))

@@ -95,6 +95,7 @@ func (b *Batch) observe(w *statev1.Window, calls []*donav1.CallOutcome) {
 				Second: now, Client: cmp.Or(sample.GetSource(), sample.GetVisitor(), sample.GetClient()),
 				Route: classify.Hash(sample.GetRoute()), Symptom: storedSymptom(b.statuses.symptom(call), sample),
 				LatencyMs: uint32(min(call.GetLatencyUs()/1000, math.MaxUint32)), Compared: sample.GetBasisPoints() > 0 && !sample.GetTrial(),
+				Accepted: b.isAccepted(call),
 			}
 			sampled = append(sampled, o)
 			if o.Symptom == verdict.StoredSymptom(classify.None) && !sample.GetForeignAsset() {

@@ -33,7 +33,7 @@ func AddOpinions(tx store.Tx, report *donav1.RehearsalReport, wall time.Time) er
 	for _, o := range report.Opinions {
 		// A proxy may not know of an accepted difference yet, and does not know the explicit limits.
 		symptom := classify.Code(o.GetCode())
-		allowed := symptom == classify.None || classify.Covers(recorder.Accepted, symptom.String()+":"+o.GetRoute())
+		allowed := symptom == classify.None || classify.Covers(recorder.Accepted, symptom.String()+":"+pageOf(o))
 		switch {
 		case !validOpinions(o):
 		case allowed, listsStatus(statuses.Success, &donav1.CallOutcome{Code: o.Code}):

@@ -30,6 +30,7 @@ type Batch struct {
 	Received  time.Time // by the host's wall clock
 
 	statuses Statuses
+	accepted []string // differences
 }
 
 // Usable returns a copy of the batch without the calls that are beyond the limits.
@@ -52,6 +53,12 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	watched := promoted && hasStandby || r.Record.GetVerifyAfterUnix() != 0
 	if r.Running || watched {
 		b.statuses = StatusesOf(spec)
+	}
+	if slices.ContainsFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample() != nil }) && spec != nil {
+		var err error
+		if b.accepted, err = rollouts.AcceptedIn(tx, r.Record); err != nil {
+			return err
+		}
 	}
 	if promoted {
 		if err := b.addToTrial(tx, r.Record); err != nil {

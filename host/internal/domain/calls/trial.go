@@ -23,8 +23,8 @@ func LoadTrial(tx store.ReadTx, service string, r *statev1.Rollout) (_ *statev1.
 	}
 	t.Promoted = cmp.Or(t.Promoted, &statev1.StandbyTrial_Calls{})
 	t.Standby = cmp.Or(t.Standby, &statev1.StandbyTrial_Calls{})
-	later, err := rollouts.Accepted(tx, service, r.GetSpec().GetCanaryVariant())
-	return t, slices.Concat(r.GetAccepted(), later), cmp.Or(trialErr, err)
+	accepted, err := rollouts.AcceptedIn(tx, r)
+	return t, accepted, cmp.Or(trialErr, err)
 }
 
 // SaveTrial replaces a service's standby trial.
@@ -37,7 +37,7 @@ func (b *Batch) addToTrial(tx store.Tx, r *statev1.Rollout) error {
 	if !slices.ContainsFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample().GetTrial() }) {
 		return nil
 	}
-	t, accepted, err := LoadTrial(tx, b.Service, r)
+	t, _, err := LoadTrial(tx, b.Service, r)
 	if err != nil || t.StartedMs == 0 {
 		return err
 	}
@@ -49,7 +49,7 @@ func (b *Batch) addToTrial(tx store.Tx, r *statev1.Rollout) error {
 			continue
 		}
 		side.Total++
-		if symptom == classify.None || classify.Covers(accepted, symptom.String()+":"+call.Sample.Route) {
+		if symptom == classify.None || b.isAccepted(call) {
 			continue
 		}
 		side.Unusual++

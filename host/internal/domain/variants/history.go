@@ -103,6 +103,23 @@ func (h history) choose(variant string) *statev1.VariantRecord {
 	return chosen
 }
 
+// WaitingBefore lists the older waiting variants, which the rollout of a variant supersedes.
+func (m *Manager) WaitingBefore(tx store.ReadTx, service, variant string) (older []string, _ error) {
+	if m.Records == nil {
+		return nil, nil
+	}
+	h, err := m.Records.VariantHistory(tx, service)
+	for _, v := range h.GetVariants() {
+		if v.Variant == variant {
+			break
+		}
+		if v.Stage == waiting {
+			older = append(older, v.Variant)
+		}
+	}
+	return older, err
+}
+
 // serve records the variants that have traffic without a rollout.
 func (h history) serve(variants []string) {
 	for _, variant := range variants {

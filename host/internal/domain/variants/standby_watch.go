@@ -67,11 +67,10 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 
 // accepted lists a variant's differences that were accepted before or since its promotion.
 func (l *lineup) accepted(tx store.ReadTx, variant string) ([]string, error) {
-	accepted, err := rollouts.Accepted(tx, l.service, variant)
 	if l.rollout.GetSpec().GetCanaryVariant() == variant {
-		accepted = slices.Concat(accepted, l.rollout.GetAccepted())
+		return rollouts.AcceptedIn(tx, l.rollout)
 	}
-	return accepted, err
+	return rollouts.AcceptedFor(tx, l.service, variant)
 }
 
 // alarm describes a failing successor, or a release that waits because of a restore.

@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -51,7 +52,7 @@ func (m *Manager) reviewControl(tx store.ReadTx, l *lineup, req *donav1.SyncVari
 	if control == nil || !l.template.GetAuto() {
 		return r, nil
 	}
-	_, err := m.withSettings(l.template, control.Settings)
+	spec, err := m.withSettings(l.template, control.Settings)
 	r.allows("settings", err)
 	if canary == "" || l.servesAlone(canary) {
 		return r, nil
@@ -60,16 +61,7 @@ func (m *Manager) reviewControl(tx store.ReadTx, l *lineup, req *donav1.SyncVari
 	if control.Approve > 0 && r.allows("approve", templateApproval(l.template), l.operatorInCharge()) {
 		r.approve = l.analyzes(canary) && l.rollout.AwaitingApproval && l.rollout.StepIndex < control.Approve
 	}
-	if len(control.Accept) == 0 {
-		return r, nil
-	}
-	accepted, err := rollouts.Accepted(tx, req.Service, canary)
-	all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(accepted, control.Accept))))
-	accept := &donav1.ControlRolloutRequest{Service: req.Service, Variant: canary, Differences: all, Reason: byAnnotation}
-	deferred := l.rollingOut() && l.rollout.Deferred != 0
-	if len(all) > len(accepted) && r.allows("accept", m.Rollouts.CheckAccept(accept), l.operatorInCharge(), l.canAccept()) && !deferred {
-		r.accept = accept
-	}
+	err = m.reviewAccept(tx, l, req, spec.GetAccept(), &r)
 	return r, err
 }
 
@@ -96,11 +88,9 @@ func (m *Manager) applyControl(tx store.Tx, actor string, req *donav1.SyncVarian
 func (m *Manager) withSettings(template *donav1.StartRolloutRequest, settings string) (*donav1.StartRolloutRequest, error) {
 	spec := proto.CloneOf(template)
 	reader, canRead := m.Service.(settingsReader)
-	switch safeguard := templateSafeguard(template); {
+	switch {
 	case settings == "":
 		return spec, nil
-	case safeguard != nil: // almost any setting could weaken it, such as a shorter step
-		return nil, safeguard
 	case !canRead:
 		return nil, errors.New("this host cannot read rollout settings")
 	case len(settings) > limits.ReasonLen:
@@ -109,7 +99,26 @@ func (m *Manager) withSettings(template *donav1.StartRolloutRequest, settings st
 	if err := reader.OverrideTemplate(spec, settings); err != nil {
 		return nil, err
 	}
+	if err := checkOverride(template, spec); err != nil {
+		return nil, err
+	}
 	return spec, nil
+}
+
+// checkOverride protects a template's safeguards. Almost any setting could weaken one, such as a
+// shorter step. An accept list affects only the comparison, in which failure_statuses take part.
+func checkOverride(template, spec *donav1.StartRolloutRequest) error {
+	rest := proto.CloneOf(spec)
+	rest.Accept = template.Accept
+	switch added := classify.Uncovered(template.Accept, spec.Accept); {
+	case len(added) > 0 && len(template.FailureStatuses) > 0:
+		return overrides("failure_statuses")
+	case len(added) > 0 && !comparison.Selected(spec) && !spec.GetRehearse():
+		return errors.New("accept requires the compare gate or rehearse")
+	case proto.Equal(rest, template):
+		return nil
+	}
+	return templateSafeguard(template)
 }
 
 // restartWithSettings queues the canary again if its settings have changed during its rollout.
@@ -153,16 +162,6 @@ func (l *lineup) canSkip(canary string) error {
 	deferred := l.rollingOut() && l.rollout.Deferred != 0 && l.rollout.Spec.CanaryVariant == canary
 	if deferred || l.quarantined(canary) != nil || l.record(canary).GetOutcome() == aborted {
 		return errors.New("this revision has already failed; to release it, run kubectl rollout restart and skip the new revision's canary")
-	}
-	return nil
-}
-
-func (l *lineup) canAccept() error {
-	switch {
-	case !comparison.Selected(l.template), l.rollingOut() && !comparison.Selected(l.rollout.Spec):
-		return errors.New("the service does not use the compare gate")
-	case len(l.template.FailureStatuses) > 0:
-		return overrides("failure_statuses")
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package verdict
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
@@ -73,7 +72,7 @@ type probe struct {
 	symptom  classify.Symptom
 	usual    float64       // its rate
 	median   time.Duration // for the symptom Slow
-	accepted []uint32      // routes on which it is deliberate
+	accepted []string      // differences
 	only     []uint32      // if not empty, the routes on which it counts
 
 	indexPages bool // StoredIndexPage counts too
@@ -81,12 +80,7 @@ type probe struct {
 
 // newProbe returns false if the symptom is accepted, or if its usual rate is unknown.
 func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (p probe, known bool) {
-	p.symptom = s
-	for _, difference := range accepted {
-		if route, found := strings.CutPrefix(difference, s.String()+":"); found {
-			p.accepted = append(p.accepted, classify.RouteHash(route))
-		}
-	}
+	p.symptom, p.accepted = s, accepted
 	rate := tally.Rate{Bad: tally.SymptomCount(usual, StoredSymptom(s)), Total: tally.Total(usual.GetSymptoms())}
 	switch s {
 	case classify.RedirectLoop, classify.Empty, classify.GraphQLError: // only samples show these
@@ -101,7 +95,7 @@ func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (
 		}
 	}
 	p.usual = rate.Value()
-	return p, usual.GetRequests() >= minUsualCalls && rate.Total > 0 && !slices.Contains(accepted, s.String())
+	return p, usual.GetRequests() >= minUsualCalls && rate.Total > 0 && !classify.Covers(accepted, s.String())
 }
 
 // withIndexPages extends a probe of not-found responses. The usual calls must have been sampled,
@@ -120,7 +114,15 @@ func (p probe) affects(call *statev1.Observation) bool {
 		has = call.Symptom == 0 && comparison.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
 	}
 	counts := len(p.only) == 0 || call.Route == 0 || slices.Contains(p.only, call.Route)
-	return has && counts && !slices.Contains(p.accepted, call.Route)
+	return has && counts && !p.accepts(call)
+}
+
+// accepts also matches the hash of a route that was accepted after the call.
+func (p probe) accepts(call *statev1.Observation) bool {
+	if call.Accepted || len(p.accepted) == 0 {
+		return call.Accepted
+	}
+	return classify.Covers(p.accepted, p.symptom.String()+":"+classify.PrivateRoute("GET", call.Route))
 }
 
 func (p probe) rate(o Observations) tally.Rate {

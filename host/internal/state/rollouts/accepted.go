@@ -14,8 +14,35 @@ const maxAcceptedVariants = 16
 // AcceptedKey is the key of a service's accepted differences.
 func AcceptedKey(service string) string { return "svc/" + service + "/accepted" }
 
-// Accepted returns the differences that the compare gate ignores until a variant is promoted.
+// Union returns the distinct differences of several lists, sorted.
+func Union(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+// AcceptList returns the accept list with which a rollout started.
+func AcceptList(r *statev1.Rollout) []string { return Union(r.GetSpec().GetAccept(), r.GetDeclared()) }
+
+// AcceptedIn returns the differences that a rollout, and the standby watch after it, ignore.
+func AcceptedIn(tx store.ReadTx, r *statev1.Rollout) ([]string, error) {
+	own, err := AcceptedFor(tx, r.GetSpec().GetService(), r.GetSpec().GetCanaryVariant())
+	return Union(own, AcceptList(r), r.GetInherited(), r.GetAccepted()), err
+}
+
+// Accepted is AcceptedIn for the canary of a service's newest rollout, and otherwise AcceptedFor.
 func Accepted(tx store.ReadTx, service, variant string) ([]string, error) {
+	var r statev1.Rollout
+	if err := LoadOptional(tx, Key(service), &r); err != nil {
+		return nil, err
+	}
+	if r.Spec != nil && r.Spec.CanaryVariant == variant {
+		return AcceptedIn(tx, &r)
+	}
+	return AcceptedFor(tx, service, variant)
+}
+
+// AcceptedFor returns the differences that were accepted for a variant by name. Its promotion
+// moves them to the rollout's record.
+func AcceptedFor(tx store.ReadTx, service, variant string) ([]string, error) {
 	var record statev1.AcceptedDifferences
 	err := LoadOptional(tx, AcceptedKey(service), &record)
 	for _, v := range record.Variants {

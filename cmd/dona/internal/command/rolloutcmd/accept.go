@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/internal/rehearsal"
@@ -25,7 +26,9 @@ func acceptCommand(a *cliapp.App) *cobra.Command {
 		Example: `  dona rollout accept web --variant v2
   dona rollout accept web --variant v3 --difference 'not-found:GET /cart'`,
 		Long: `Make the compare gate ignore a deliberate difference, such as a removed page,
-until the variant is promoted. Everything else is still compared.
+until the variant is promoted. Everything else is still compared. A variant that
+supersedes it inherits the difference. To declare one in the repository instead,
+list it under rollout.accept in the service file.
 
 If the difference caused a rollback, this also lifts the quarantine, and a service
 with automatic rollouts queues the variant again. Start its instances again if
@@ -33,7 +36,8 @@ they have exited.
 
 The symptoms are failure, not-found, client-error, denied, redirect-loop, redirect,
 empty, graphql-error and slow, and in a rehearsal also media-type, asset and cors.
-"dona rollout report" lists the routes.
+"dona rollout report" lists the routes. A route without a method matches every
+method, and one that ends in /** is a prefix.
 
 The difference "migration" declares that the previous version must get no requests
 after the promotion to find out whether it does better.`,
@@ -82,11 +86,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 	if len(accepted) == 0 && rollout.GetDifference() != "" {
 		accepted = []string{rollout.GetDifference()}
 	}
-	for _, difference := range accepted {
-		if !strings.Contains(difference, ":") && difference != comparison.Migration {
-			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
-		}
-	}
+	warnAboutAccepted(a, variant, accepted, rollout)
 	return a.Print(st, func() []string {
 		var next string
 		if err := c.WatchVariant(request.Service, variant, func(v *donav1.VariantStatus) (bool, error) {
@@ -104,6 +104,34 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			render.Clean(next),
 		}
 	})
+}
+
+// warnAboutAccepted reports differences that cover too much or too little. rollout may be nil.
+func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout *donav1.RolloutStatus) {
+	oldHost := rollout != nil && len(rollout.Accepted) == 0
+	for _, difference := range accepted {
+		switch {
+		case !strings.Contains(difference, ":") && difference != comparison.Migration:
+			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
+		case oldHost && strings.HasSuffix(difference, classify.AnyBelow):
+			a.Warnf("the host ignores the prefix %s, which requires 0.6.0; name each route, or upgrade the host", limits.Quote(difference))
+		}
+	}
+	if remaining := rollout.GetDifferences(); len(remaining) > 0 {
+		a.Warnf("%s has other differences, which are not accepted: %s", variant, render.Clean(strings.Join(remaining, ", ")))
+	}
+}
+
+// adviseAccepting prints how to accept the differences of a rollback. With --json, they are only a
+// field of its status.
+func adviseAccepting(a *cliapp.App, st *donav1.RolloutStatus) {
+	if a.JSON {
+		return
+	}
+	for _, line := range render.AcceptAdvice(st) {
+		a.Screen.Keep()
+		_, _ = fmt.Fprintln(a.Stderr, line) // without the prefix of a note, so that it can be pasted
+	}
 }
 
 // afterAccepting explains what happens to a variant next. rollout is its latest one, or nil;

@@ -100,6 +100,7 @@ func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration 
 			return true, err
 		case render.Ended(st.GetState()):
 			w.warnAboutSharedEnv(service, st.GetCanaryVariant())
+			adviseAccepting(w.App, st)
 			return true, cliapp.Failf("ENDED", "%s: the rollout of %s ended %s: %s", st.GetService(), st.GetCanaryVariant(), render.State(st.GetState()), st.GetReason())
 		}
 		return false, w.checkApproval(st)
@@ -121,6 +122,7 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 			return true, err
 		case render.Rejected(v):
 			w.warnAboutSharedEnv(service, variant)
+			adviseAccepting(w.App, v.GetRollout())
 			return true, cliapp.Failf("ENDED", "%s: %s was not released: %s", service, variant, cmp.Or(v.GetReason(), rollout.GetReason()))
 		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_PROMOTED:
 			if v.GetState() != donav1.VariantStatus_STATE_SERVING {

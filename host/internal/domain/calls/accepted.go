@@ -1,0 +1,27 @@
+package calls
+
+import (
+	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// isAccepted reports whether a sampled call's symptom is an accepted difference. A call without a
+// symptom can only turn out to be slow.
+func (b *Batch) isAccepted(call *donav1.CallOutcome) bool {
+	if len(b.accepted) == 0 {
+		return false
+	}
+	symptom, sample := b.statuses.symptom(call), call.GetSample()
+	if symptom == classify.None {
+		symptom = classify.Slow
+	}
+	return classify.Covers(b.accepted, symptom.String()+":"+classify.ExactPage(sample.GetRoute(), sample.GetQuery()))
+}
+
+// pageOf returns the exact page of second opinions. Proxies name one without a query by its route.
+func pageOf(o *donav1.RouteOpinions) string {
+	if route, query := classify.SplitPage(o.GetRoute()); query == "" {
+		return classify.ExactPage(route, 0)
+	}
+	return o.GetRoute()
+}

@@ -1,0 +1,62 @@
+package variants
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// reviewAccept plans to accept the differences in a CanaryControl. list is the accept list of its
+// settings, which retries a canary if it covers everything that the canary was rolled back for.
+func (m *Manager) reviewAccept(tx store.ReadTx, l *lineup, req *donav1.SyncVariantsRequest, list []string, r *controlReview) error {
+	canary, requested := req.Canary.GetName(), req.Control.Accept
+	var found []string
+	if l.quarantined(canary) != nil && l.rollout.GetSpec().GetCanaryVariant() == canary {
+		found = l.rollout.AllDifferences
+	}
+	if len(requested)+len(found) == 0 {
+		return nil
+	}
+	accepted, err := rollouts.AcceptedFor(tx, req.Service, canary)
+	if err != nil {
+		return err
+	}
+	all := rollouts.Union(accepted, requested)
+	remaining := classify.Uncovered(rollouts.Union(all, list), found)
+	listHelps := len(classify.Uncovered(list, found)) < len(found)
+	if listHelps && len(remaining) == 0 {
+		// A check can name a difference that the list already had. Another attempt would fail again.
+		all = rollouts.Union(all, classify.Uncovered(rollouts.AcceptList(l.rollout), found))
+	}
+	field := "accept"
+	if len(requested) == 0 {
+		field = "settings"
+	}
+	accept := &donav1.ControlRolloutRequest{Service: req.Service, Variant: canary, Differences: all, Reason: byAnnotation}
+	deferred := l.rollingOut() && l.rollout.Deferred != 0
+	switch {
+	case len(all) > len(accepted):
+		if r.allows(field, m.Rollouts.CheckAccept(accept), l.operatorInCharge(), l.canAccept()) && !deferred {
+			r.accept = accept
+		}
+	case len(remaining) > 0 && (listHelps || len(requested) > 0):
+		r.allows(field, fmt.Errorf("%s stays rolled back, because these differences are not accepted: %s", canary, strings.Join(remaining, ",")))
+	}
+	return nil
+}
+
+func (l *lineup) canAccept() error {
+	switch {
+	case !comparison.Selected(l.template), l.rollingOut() && !comparison.Selected(l.rollout.Spec):
+		return errors.New("the service does not use the compare gate")
+	case len(l.template.FailureStatuses) > 0:
+		return overrides("failure_statuses")
+	}
+	return nil
+}

@@ -1,0 +1,86 @@
+package rollout
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// namedDifferences returns the valid names that the plugin of a deciding check gave its breach.
+func (c Check) namedDifferences() []string {
+	if c.Verdict != Breach || c.advisory {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(c.Result.Took.Differences), func(name string) bool { return comparison.CheckDifference(name) != nil })
+}
+
+// differencesOf names what a plugin found in a rollout, or else what the compare gate did.
+func differencesOf(r *statev1.Rollout) []string {
+	if named := r.GetBreachDifferences(); len(named) > 0 {
+		return named
+	}
+	return withoutEmpty([]string{differenceOf(r)})
+}
+
+// differenceOf names what looks worse in a live rollout, or what the compare gate rolled back.
+func differenceOf(r *statev1.Rollout) string {
+	i := verdict.PlanOf(r.GetSpec()).ComparisonQuery()
+	if i < 0 || i >= len(r.GetAnalysisState()) {
+		return ""
+	}
+	breached := i < len(r.GetAnalysis()) && r.GetAnalysis()[i].GetVerdict() == donav1.Verdict_VERDICT_BREACH
+	if !breached && !phaseOf(r.GetState()).Live() {
+		return ""
+	}
+	// Hosts up to 0.4.0 recorded it only in the plugin's state.
+	return cmp.Or(r.GetDifference(), comparison.ParseAssessment(r.GetAnalysisState()[i]).Difference)
+}
+
+// logUnknownDifferences reports the names that namedDifferences drops.
+func (c *Controller) logUnknownDifferences(service string, q Query, m Measurement) {
+	for _, name := range m.Differences {
+		if err := comparison.CheckDifference(name); err != nil {
+			c.log.Warn("ignoring a difference that a check named; only built-in symptoms can be accepted",
+				"service", service, "check", q.Name, "difference", name, "error", err)
+		}
+	}
+}
+
+// recordDifferences notes everything that the checks of a rollback have found, which can be more
+// than differencesOf. The affected routes replace a symptom of the whole service.
+func (c *Controller) recordDifferences(tx store.ReadTx, r *statev1.Rollout, d Decision) error {
+	decisive := differencesOf(r)
+	rollsBack := d.Next.Phase == RolledBack || d.Next.deferred == RolledBack
+	differs := func(check Check) bool {
+		return check.Verdict == Breach && !check.advisory && check.effects.Difference != ""
+	}
+	if !rollsBack || !slices.ContainsFunc(d.Checks, differs) {
+		return nil
+	}
+	compared, err := calls.LoadComparison(tx, r.GetSpec().GetService(), r, c.o.WallClock())
+	routes := comparison.Differences(compared)
+	for _, check := range d.Checks {
+		if check.Provider == rehearsal.Provider && check.Verdict == Breach {
+			routes = append(routes, rehearsal.AllDifferences(check.Result.Took.Evidence)...)
+		}
+	}
+	routes = comparison.Entries(routes)
+	unlocated := slices.DeleteFunc(slices.Clone(decisive), func(name string) bool {
+		return classify.Covers(routes, name) || slices.ContainsFunc(routes, func(route string) bool { return strings.HasPrefix(route, name+":") })
+	})
+	r.AllDifferences = rollouts.Union(unlocated, routes)
+	if len(r.AllDifferences) > comparison.MaxAccepted {
+		r.AllDifferences = decisive
+	}
+	return err
+}

@@ -1,0 +1,51 @@
+package rehearsal
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/classify"
+)
+
+// acceptKey is the list in the evidence that AllDifferences reads.
+const acceptKey = "accept"
+
+// AllDifferences returns the entries of an accept list that cover everything in a breach's evidence.
+func AllDifferences(evidence []byte) (entries []string) {
+	var lists map[string]json.RawMessage
+	if json.Unmarshal(evidence, &lists) != nil || json.Unmarshal(lists[acceptKey], &entries) != nil {
+		return nil
+	}
+	return entries
+}
+
+// entries names the difference of every page. Many in one directory become a prefix, unless that
+// would also cover a page that still works.
+func (r *run) entries(differing []*page) (entries []string) {
+	var names []string
+	for _, p := range differing {
+		names = append(names, p.loss.symptom+":"+p.route())
+	}
+	names = distinct(names)
+	for _, name := range names {
+		if !classify.Covers(entries, name) {
+			entries = append(entries, r.widen(name, names))
+		}
+	}
+	return entries
+}
+
+// widen returns the longest suitable prefix of a name, or else the name.
+func (r *run) widen(name string, names []string) string {
+	symptom, _, _ := strings.Cut(name, ":")
+	for segments := strings.Split(name, "/"); len(segments) > 1; segments = segments[:len(segments)-1] {
+		prefix := []string{strings.Join(segments, "/") + classify.AnyBelow}
+		hidden := func(p *page) bool { return p.outcome == works && classify.Covers(prefix, symptom+":"+p.exactName()) }
+		covered := len(names) - len(classify.Uncovered(prefix, names))
+		if covered > maxNamed && !slices.ContainsFunc(r.pages, hidden) {
+			return prefix[0]
+		}
+	}
+	return name
+}
