@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -140,7 +141,7 @@ func (w workload) annotateCommand(key, argument string) string {
 }
 
 func (w workload) approvalCommand(r *donav1.RolloutStatus) string {
-	if w.Annotations[settingsKey] == "" { // the approval is in the service's template
+	if !strings.Contains(w.Annotations[settingsKey], "approve") { // the approval is in the service's template
 		return "dona rollout approve " + w.service
 	}
 	return w.annotateCommand(approveKey, fmt.Sprint(r.StepIndex+1))
@@ -154,5 +155,20 @@ func (w workload) withKubectlAdvice(text string, r *donav1.RolloutStatus) string
 		retry := fmt.Sprintf("to try again, run: kubectl -n %s rollout restart deployment %s", w.Namespace, w.Name)
 		return strings.Replace(text, "if that is intended, run: "+command, retry, 1)
 	}
-	return strings.Replace(text, command, w.annotateCommand(acceptKey, r.Difference), 1)
+	const lead = "if that is intended, "
+	advice := "run: " + w.annotateCommand(acceptKey, strings.Join(comparison.Reported(r), ","))
+	if entries := comparison.Entries(r.Differences); len(entries) > 0 && len(entries) == len(r.Differences) {
+		advice = fmt.Sprintf(`add accept: ["%s"] to the annotation %s, or %s`, strings.Join(entries, `", "`), settingsKey, advice)
+	}
+	return strings.Replace(text, lead+"run: "+command, lead+advice, 1)
+}
+
+// acceptWarnings returns the host's warnings about the accept list, such as obsolete entries.
+func acceptWarnings(r *donav1.RolloutStatus) (all []event) {
+	for _, warning := range r.GetWarnings() {
+		if strings.HasPrefix(warning, "the accept list ") {
+			all = append(all, event{corev1.EventTypeWarning, "AcceptList", clip(warning)})
+		}
+	}
+	return all
 }

@@ -104,7 +104,7 @@ func decide(w workload, host answer, now time.Time) plan {
 	if record != recordStable && record != "" && w.settled() {
 		p.scale, p.remove = w.restore(stable), w.rolledBackPods(record, stable, status, now)
 		p.condition, p.notices = w.progress(record, status, now)
-		for _, advice := range w.advice(record, stable) {
+		for _, advice := range slices.Concat(w.advice(record, stable), acceptWarnings(status.GetRollout())) {
 			p.notices = append(p.notices, notice{advice, advice.message})
 		}
 	}

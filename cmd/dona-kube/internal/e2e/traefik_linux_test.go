@@ -115,6 +115,8 @@ func (a app) servePods() {
 			tag = "app_up 1\n"
 		case err == nil:
 			w.WriteHeader(status)
+		case changedPage(fmt.Sprint(tag), r.URL.Path) != 0:
+			w.WriteHeader(changedPage(fmt.Sprint(tag), r.URL.Path))
 		case tag == "hang":
 			<-r.Context().Done()
 		case tag == "flaky" && flakyRequests.Add(1)%3 == 0:
@@ -244,6 +246,7 @@ func testMemoryAutoscaler(a app) {
 func TestBehindTraefik(t *testing.T) {
 	others := map[string]func(app){
 		"fixed": testFixedRoute, "annotated": testAnnotations, "unused": testNoRequests, "replicas": testHandOverReplicas, "hpa": testMemoryAutoscaler,
+		"accept": testAcceptList,
 	}
 	e := startEdge(t, slices.Collect(maps.Keys(joinedRows)), slices.Collect(maps.Keys(others))...)
 	e.serveMetrics()
