@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
@@ -49,6 +50,25 @@ func CheckPrefix(text string) error {
 		return errors.New("must not contain a wildcard or a query: it already excludes all paths below it")
 	}
 	return nil
+}
+
+// parameter matches a path segment that routers treat as a variable: :id, {id}, <id> or [id].
+var parameter = regexp.MustCompile(`/[:{<\[][^/]+`)
+
+// PrefixWarnings describes the excluded paths that look like a router's patterns.
+func PrefixWarnings(prefixes []string) (warnings []string) {
+	for _, text := range prefixes {
+		at := parameter.FindStringIndex(text)
+		if at == nil {
+			continue
+		}
+		warning := fmt.Sprintf("%q is matched literally, so paths with a value in place of %q are still requested", text, text[at[0]+1:at[1]])
+		if at[0] > 0 {
+			warning += fmt.Sprintf("; exclude %q instead", text[:at[0]])
+		}
+		warnings = append(warnings, warning)
+	}
+	return warnings
 }
 
 // CheckSite validates the public URL of a site, which may be empty.

@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/inputlint"
 	"github.com/dodona-project/dodona/internal/querylint"
+	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
@@ -34,6 +35,9 @@ func (p *plan) lintRules(key string, file strict.Value) {
 }
 
 func (p *plan) lintChecks() {
+	for _, warning := range safepath.PrefixWarnings(p.doc.rollout.GetRehearseExclude()) {
+		p.warn("rollout.rehearse_exclude: %s", warning)
+	}
 	for _, q := range p.doc.rollout.GetAnalysis() {
 		p.suspect(querylint.QueryWarning(q), "rollout")
 		if warning := querylint.URLWarning(q); warning != "" {

@@ -64,6 +64,9 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	// The host sets this for new services, so a file that omits it has not drifted.
 	desired.upstreamTimeoutMs = cmp.Or(desired.upstreamTimeoutMs, stored.upstreamTimeoutMs)
 	p.compare(stored, &desired)
+	if p.change("rollout") != nil && len(d.problems) == 0 {
+		p.warnAboutRemovals(p.base.template, p.rollout)
+	}
 	p.planKillSwitches(&desired)
 	if err := p.checkSteps(ctx); err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -161,6 +162,9 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 	}
 	if gate == comparison.Gate {
 		comparison.DefaultLimits(r, f.set.Changed("max-error"), f.set.Changed("min-requests"))
+	}
+	for _, warning := range safepath.PrefixWarnings(r.RehearseExclude) {
+		a.Warnf("--rehearse-exclude %s", warning)
 	}
 	if warning := comparison.StepsWarning(r, limits.DefaultTemplate(), "--evidence-wait 10m"); warning != "" {
 		a.Warnf("%s", warning)
