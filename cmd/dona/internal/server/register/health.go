@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/backoff"
@@ -28,6 +29,8 @@ type Health struct {
 	Interval time.Duration
 	Timeout  time.Duration
 	Failures int // consecutive failures that make the application unhealthy
+
+	onHTTPSRedirect func() // may be nil
 }
 
 // healthChange is a new state of the application.
@@ -86,7 +89,19 @@ func (h Health) probe(ctx context.Context, address string) error {
 	if resp.StatusCode < 200 || resp.StatusCode > 399 {
 		return fmt.Errorf("GET %s returned status %d", req.URL.EscapedPath(), resp.StatusCode)
 	}
+	if h.onHTTPSRedirect != nil && redirectsToHTTPS(resp) {
+		h.onHTTPSRedirect()
+	}
 	return err
+}
+
+// redirectsToHTTPS reports whether a response only asks to repeat its request over TLS.
+func redirectsToHTTPS(resp *http.Response) bool {
+	target, err := resp.Location()
+	if err != nil || resp.StatusCode/100 != 3 {
+		return false
+	}
+	return target.Scheme == "https" && target.Path == resp.Request.URL.Path
 }
 
 // watchHealth reports each change of health until ctx is done.
@@ -128,6 +143,10 @@ func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChang
 // advertised address is wrong.
 func (s *supervisor) awaitStartup(ctx context.Context, report func(healthChange)) bool {
 	h, address := s.Health, s.Endpoint.Address
+	// Sending X-Forwarded-Proto instead would fail applications that pass only through the redirect.
+	h.onHTTPSRedirect = sync.OnceFunc(func() {
+		s.Log.Warn("the health check gets only a redirect to HTTPS, which counts as healthy; exempt its path from that redirect")
+	})
 	pause, slow, logged := min(startupInterval, h.Interval), time.Now().Add(slowStartup), time.Time{}
 	for {
 		err := h.check(ctx, address)

@@ -56,3 +56,15 @@ func TestHealthHostIsTheTLSServerName(t *testing.T) {
 		t.Errorf("the server name is %q", name)
 	}
 }
+
+func TestRedirectToHTTPSPassesAndIsReported(t *testing.T) {
+	for location, want := range map[string]bool{"https://shop.test/up": true, "https://shop.test/login": false, "/up/": false} {
+		app := httptest.NewServer(http.RedirectHandler(location, http.StatusMovedPermanently))
+		var reported bool
+		h := Health{URL: app.URL + "/up", Timeout: time.Minute, onHTTPSRedirect: func() { reported = true }}
+		if err := h.check(t.Context(), ""); err != nil || reported != want {
+			t.Errorf("%s: error %v, reported %t", location, err, reported)
+		}
+		app.Close()
+	}
+}
