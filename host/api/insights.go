@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -126,5 +127,15 @@ func (s *insightsServer) ListAuditEntries(ctx context.Context, req *donav1.ListA
 
 func (s *insightsServer) GetEvidence(ctx context.Context, req *donav1.GetEvidenceRequest) (*donav1.GetEvidenceReply, error) {
 	data, err := audit.ReadEvidence(ctx, s.c.Store, req.Service, req.Sha256)
+	if !refusal.Is(err, refusal.NotFound) {
+		return &donav1.GetEvidenceReply{Data: data}, err
+	}
+	viewErr := s.c.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		data, err = rollouts.NewestEvidence(tx, req.Service, req.Sha256)
+		return err
+	})
+	if viewErr != nil || data != nil {
+		err = viewErr
+	}
 	return &donav1.GetEvidenceReply{Data: data}, err
 }

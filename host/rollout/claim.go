@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
@@ -28,7 +27,7 @@ const (
 )
 
 func runKey(service string, query int) string {
-	return "svc/" + service + "/query/" + strconv.Itoa(query)
+	return rollouts.RunKey(service, query)
 }
 
 func loadRun(tx store.ReadTx, key evalKey) (*statev1.QueryRun, error) {

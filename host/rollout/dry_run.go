@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
@@ -48,6 +49,9 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 	}
 	declared, err := c.declared(tx, spec.Service)
 	if err != nil {
+		return nil, err
+	}
+	if shared.Site, err = pages.Origin(tx, spec.Service); err != nil {
 		return nil, err
 	}
 	shared.Rehearsal, err = c.rehearsalInput(tx, spec.Service, spec)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -198,6 +199,9 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 	}
 	if q.GetProvider() != verdict.SequentialProvider && !comparison.IsGate(q) {
 		if req.CanaryAddresses, err = c.variants.Addresses(tx, key.service, plan.Canary); err != nil {
+			return nil, err
+		}
+		if req.Site, err = pages.Origin(tx, key.service); err != nil {
 			return nil, err
 		}
 		if req.StableAddresses, err = c.variants.Addresses(tx, key.service, plan.Stable); err != nil {

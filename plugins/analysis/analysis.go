@@ -115,7 +115,7 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
 		CanaryAddresses: req.GetCanaryAddresses(), StableAddresses: req.GetStableAddresses(), StepDuration: req.GetStepDuration(),
 		Comparison: req.GetComparison(), ReplayUntil: req.GetReplayUntil(), DryRun: req.GetDryRun(),
-		Rehearsal: req.GetRehearsal(),
+		Rehearsal: req.GetRehearsal(), Site: req.GetSite(),
 	}
 	var reply *pluginv1.EvaluateReply
 	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {

@@ -17,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/builtin/internal/command"
 	"github.com/dodona-project/dodona/builtin/internal/evidence"
 	"github.com/dodona-project/dodona/builtin/internal/fetch"
+	"github.com/dodona-project/dodona/internal/checkoutput"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -77,23 +78,46 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	ctx, cancel := fetch.WithTimeout(ctx, q)
 	defer cancel()
 	cmd.Files = map[string]map[string]any{"comparison": evidence.Comparison(req), "rehearsal": evidence.Rehearsal(req)}
+	cmd.Site = new(req.GetSite())
 	result, err := cmd.Run(ctx, values)
 	if err != nil {
-		return fetch.Missing(&fetch.Failure{Text: err.Error()}, nil)
+		r := fetch.Missing(&fetch.Failure{Text: err.Error()}, nil)
+		r.Evidence = checkoutput.Format(heading(cmd, "did not finish"), result.Transcript.Stdout, result.Transcript.Stderr)
+		return r
 	}
 	code := result.Code
 	if code == command.Warning && c.AllowWarning {
 		code = command.OK
 	}
 	r := reply(q, cmd, result, code)
-	if code != command.OK && result.Stderr != "" {
-		plugin.Logger(ctx).Warn("command failed", "command", cmd.Name, "service", req.GetService(), "exit_code", result.Code, "stderr", result.Stderr[max(0, len(result.Stderr)-maxLogged):])
+	awaitsData := code == command.Unknown && result.Stderr == ""
+	if code != command.OK && !awaitsData {
+		plugin.Logger(ctx).Warn("command failed", "command", cmd.Name, "service", req.GetService(), "exit_code", result.Code,
+			"stderr", checkoutput.Shorten(result.Transcript.Stderr, maxLogged), "stdout", checkoutput.Shorten(result.Transcript.Stdout, maxLogged/2))
 	}
 	return r
 }
 
-// maxLogged is how many bytes from the end of stderr are logged.
-const maxLogged = 4 << 10
+const (
+	// maxLogged is how many bytes of stderr are logged. With half as many of stdout, they fit a log line.
+	maxLogged = 4 << 10
+	// maxOwnCode is the highest exit code that does not come from a shell or a signal.
+	maxOwnCode = 125
+	// runnerAdvice is for test runners with their own exit codes, such as k6.
+	runnerAdvice = `; this code repeats the check: to roll back instead, add "|| exit 2" in the script`
+)
+
+func heading(cmd command.Command, outcome string) string {
+	return fmt.Sprintf("command %s (%s) %s", cmd.Name, cmd.Digest, outcome)
+}
+
+func evidenceOf(cmd command.Command, result command.Result) []byte {
+	first := heading(cmd, fmt.Sprint("exited with ", result.Code))
+	if result.Code == command.OK {
+		return []byte(first + "\n" + result.Stdout + result.Stderr)
+	}
+	return checkoutput.Format(first, result.Transcript.Stdout, result.Transcript.Stderr)
+}
 
 // limitAddresses keeps a command that was installed with --network from calling, and sending
 // its secrets to, endpoints elsewhere. Only a command that has no use for addresses, such as a
@@ -152,10 +176,7 @@ func printedValue(result command.Result) (float64, error) {
 }
 
 func reply(q *donav1.AnalysisQuery, cmd command.Command, result command.Result, code int) *pluginv1.EvaluateReply {
-	r := &pluginv1.EvaluateReply{
-		Detail:   result.Summary(),
-		Evidence: fmt.Appendf(nil, "command %s (%s) exited with %d\n%s%s", cmd.Name, cmd.Digest, result.Code, result.Stdout, result.Stderr),
-	}
+	r := &pluginv1.EvaluateReply{Detail: result.Summary(), Evidence: evidenceOf(cmd, result)}
 	value, err := printedValue(result)
 	// A Nagios plugin reports on stdout. A script that crashes may have logged there, but ends on stderr.
 	reported := result.FirstLine() != "" && result.LastError() == "" || strings.Contains(result.Stdout, "CRITICAL")
@@ -167,6 +188,9 @@ func reply(q *donav1.AnalysisQuery, cmd command.Command, result command.Result, 
 		r.Verdict, r.BackendError = donav1.Verdict_VERDICT_MISSING, code != command.Unknown
 		if cause := result.LastError(); cause != "" {
 			r.Detail = fmt.Sprintf("exit code %d: %s", result.Code, cause)
+		}
+		if ownCode := code > command.Unknown && code <= maxOwnCode; ownCode && !bounded {
+			r.Detail += runnerAdvice
 		}
 	case !bounded:
 		r.Verdict = donav1.Verdict_VERDICT_PASS

@@ -35,7 +35,7 @@ const (
 )
 
 const (
-	// maxOutput is how much of each stream is kept. It exceeds the host's limit, so that
+	// maxOutput is how much of each end of a stream is kept. It exceeds the host's limit, so that
 	// the host can mask a secret at its own cut.
 	maxOutput = 80 << 10
 	// pipeGrace is how long to read output that a background child keeps open.
@@ -58,6 +58,8 @@ type Command struct {
 	// Files has the content of JSON files, by name. DONA_CHECK_<NAME>_FILE has the path of each
 	// that is not nil.
 	Files map[string]map[string]any
+	// Site is the public origin of the service, or "" if that is unknown. It is nil for a probe.
+	Site *string
 }
 
 // Find reads an installed command.
@@ -111,11 +113,15 @@ func (c Command) Environment() (map[string]string, error) {
 	return env, nil
 }
 
-// A Result is the outcome of a command that exited by itself.
+// A Result is the outcome of a command. Unless that exited by itself, only Transcript is set.
 type Result struct {
 	Code           int
-	Stdout, Stderr string
+	Stdout, Stderr string // the start of each stream, from which the verdict is read
+	Transcript     Transcript
 }
+
+// A Transcript has the start and the end of each stream.
+type Transcript struct{ Stdout, Stderr string }
 
 // FirstLine is the first line of stdout that is not blank.
 func (r Result) FirstLine() string { return firstLine(r.Stdout) }
@@ -149,12 +155,20 @@ func firstLine(s string) string {
 // when it exits. values become placeholders and DONA_CHECK_* variables. When ctx ends, the
 // group gets SIGTERM and time to clean up, which may continue after Run has returned.
 func (c Command) Run(ctx context.Context, values map[string]string) (Result, error) {
+	var out output
+	result, err := c.await(ctx, values, &out)
+	result.Transcript = out.transcript(err != nil)
+	return result, err
+}
+
+// await returns when the command has exited, or shortly after ctx has ended.
+func (c Command) await(ctx context.Context, values map[string]string, out *output) (Result, error) {
 	var result Result
 	var err error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		result, err = c.run(ctx, values)
+		result, err = c.run(ctx, values, out)
 	}()
 	select {
 	case <-done:
@@ -173,7 +187,7 @@ func (c Command) timeout(ctx context.Context) error {
 	return fmt.Errorf("timeout: command %s did not finish: %w", c.Name, ctx.Err())
 }
 
-func (c Command) run(ctx context.Context, values map[string]string) (Result, error) {
+func (c Command) run(ctx context.Context, values map[string]string, out *output) (Result, error) {
 	args, err := c.Expand(values)
 	if err != nil {
 		return Result{}, err
@@ -190,7 +204,7 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 		return Result{}, err
 	}
 	defer func() { _ = os.RemoveAll(private) }()
-	if err := c.writeFiles(private, env); err != nil {
+	if err := cmp.Or(c.writeFiles(private, env), c.writeSite(private, env)); err != nil {
 		return Result{}, err
 	}
 	program, sealed, err := c.dir.OpenCommand(c.Command, private)
@@ -213,7 +227,7 @@ func (c Command) run(ctx context.Context, values map[string]string) (Result, err
 		cmd.Args[0], cmd.Dir, cmd.Env = c.Program, private, runner.Environment(private, "info", env)
 		cmd.ExtraFiles = []*os.File{program}
 		// A concurrent fork briefly keeps a fresh copy open for writing.
-		if result, err := c.execute(ctx, cmd); !errors.Is(err, syscall.ETXTBSY) {
+		if result, err := c.execute(ctx, cmd, out); !errors.Is(err, syscall.ETXTBSY) {
 			return result, err
 		}
 		time.Sleep(2 * time.Millisecond)
@@ -249,16 +263,16 @@ func (c Command) writeFiles(dir string, env map[string]string) error {
 	return nil
 }
 
-func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
+func (c Command) execute(ctx context.Context, cmd *exec.Cmd, out *output) (Result, error) {
 	if ctx.Err() != nil {
 		return Result{}, c.timeout(ctx)
 	}
-	stdout, err := newStream()
+	stdout, err := newStream(&out.stdout)
 	if err != nil {
 		return Result{}, fmt.Errorf("cannot start command %s: %w", c.Name, err)
 	}
 	defer stdout.close()
-	stderr, err := newStream()
+	stderr, err := newStream(&out.stderr)
 	if err != nil {
 		return Result{}, fmt.Errorf("cannot start command %s: %w", c.Name, err)
 	}
@@ -274,11 +288,12 @@ func (c Command) execute(ctx context.Context, cmd *exec.Cmd) (Result, error) {
 	go func() { exited <- cmd.Wait() }()
 	select {
 	case err := <-exited:
+		deadline := time.Now().Add(pipeGrace)
+		result := Result{Code: cmd.ProcessState.ExitCode(), Stdout: stdout.finish(deadline), Stderr: stderr.finish(deadline)}
 		if cmd.ProcessState == nil || !cmd.ProcessState.Exited() {
 			return Result{}, fmt.Errorf("command %s: %w", c.Name, err)
 		}
-		deadline := time.Now().Add(pipeGrace)
-		return Result{Code: cmd.ProcessState.ExitCode(), Stdout: stdout.finish(deadline), Stderr: stderr.finish(deadline)}, nil
+		return result, nil
 	case <-ctx.Done(): // the exit code of a signal handler is not a result
 		signal(syscall.SIGTERM)
 		for end := time.Now().Add(termGrace); signal(0) && time.Now().Before(end); {

@@ -7,7 +7,7 @@ import (
 
 func TestOutputIsKeptAfterTheDeadline(t *testing.T) {
 	for range 100 { // the reader may or may not run before the deadline is set
-		s, err := newStream()
+		s, err := newStream(new(capped))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/checkoutput"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/plugintrial"
 	"github.com/dodona-project/dodona/internal/querylint"
@@ -208,7 +209,11 @@ func (o *operation) addDryRun(ctx context.Context, in input) {
 		if in.recorded != "" && readsTraffic(q) {
 			result.Detail = strings.TrimPrefix(result.Detail+"; "+in.recorded, "; ")
 		}
-		result.Response = strings.ToValidUTF8(string(reply.Evidence[:min(len(reply.Evidence), maxResponse)]), "\uFFFD")
+		response := string(reply.Evidence)
+		if req.Query.GetProvider() == checkoutput.Provider && result.Verdict != donav1.Verdict_VERDICT_PASS {
+			response = checkoutput.Shorten(response, maxResponse)
+		}
+		result.Response = strings.ToValidUTF8(response[:min(len(response), maxResponse)], "\uFFFD")
 		return result
 	})
 }

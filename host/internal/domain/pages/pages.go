@@ -128,12 +128,7 @@ func rank(all []*statev1.RememberedPage, now time.Time) []*statev1.RememberedPag
 // without those that it excludes. A page with a name that the site need not serve gets the main one.
 func List(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (pages []*donav1.Page, err error) {
 	record, err := load(tx, service)
-	var remembered []*donav1.Page
-	for _, p := range record.Pages {
-		if valid(p.GetPage()) { // an older host accepted more
-			remembered = append(remembered, p.Page)
-		}
-	}
+	remembered := validPages(record)
 	seen := originsOf(remembered)
 	site := seen.firstPage(record.SiteUrl)
 	required := seen.aliases(site, record.SiteUrl != "")
@@ -169,6 +164,25 @@ func List(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (pa
 		}
 	}
 	return pages, err
+}
+
+// Origin returns the scheme and host of a service's site, or "" if they are unknown.
+func Origin(tx store.ReadTx, service string) (string, error) {
+	record, err := load(tx, service)
+	site := originsOf(validPages(record)).firstPage(record.SiteUrl)
+	if site.Host == "" {
+		return "", err
+	}
+	return site.Scheme + "://" + site.Host, err
+}
+
+func validPages(record *statev1.RememberedPages) (pages []*donav1.Page) {
+	for _, p := range record.Pages {
+		if valid(p.GetPage()) { // an older host accepted more
+			pages = append(pages, p.Page)
+		}
+	}
+	return pages
 }
 
 func indexOf(pages []*donav1.Page, pageURL string) int {

@@ -118,6 +118,10 @@ func collect(ctx context.Context, work string, sources []string, m *donav1.Plugi
 		dir = filepath.Join(dir, filepath.Base(entry))
 		program := filepath.Join(dir, entry)
 		err = lock.Unpack(file, dir, entry)
+		contents, _ := os.ReadDir(dir) // err has the cause
+		if len(contents) > 1 && m.Kind == lock.KindCommand {
+			return nil, fmt.Errorf("%s: --exec requires a single file; run a test suite in CI instead, through dona rollout preview", name)
+		}
 		platform, platformErr := lock.ProgramPlatform(program)
 		if err := cmp.Or(err, platformErr); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
@@ -125,10 +129,8 @@ func collect(ctx context.Context, work string, sources []string, m *donav1.Plugi
 		if artifact.Platform = cmp.Or(artifact.Platform, platform); platform != lock.AnyPlatform && platform != artifact.Platform {
 			return nil, fmt.Errorf("%s is built for the platform %s, not %s", name, platform, artifact.Platform)
 		}
-		if contents, _ := os.ReadDir(dir); len(contents) > 1 {
-			if program = dir; m.Kind == lock.KindCommand {
-				return nil, fmt.Errorf("%s: --exec requires a single file", name)
-			}
+		if len(contents) > 1 {
+			program = dir
 		}
 		if m.Name == "" {
 			var p installedPlugin

@@ -27,9 +27,9 @@ stable and of the canary. The exit code does not depend on the verdict.`,
 			case markdown && a.JSON:
 				return cliapp.Usagef("--markdown cannot be combined with --json")
 			}
-			format := a.Style().RolloutReport
+			format, formatScript := a.Style().RolloutReport, render.FailedScript.Lines
 			if markdown {
-				format = render.MarkdownReport
+				format, formatScript = render.MarkdownReport, render.FailedScript.Markdown
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) (err error) {
 				if variant != "" {
@@ -38,7 +38,9 @@ stable and of the canary. The exit code does not depend on the verdict.`,
 					}
 				}
 				request := &donav1.GetRolloutRequest{Service: args[0], Id: id}
-				return cliapp.CallAndPrint(c, "rollout of "+args[0], donav1.NewInsightsClient(c.GRPC).GetRollout, request, format)
+				return cliapp.CallAndPrint(c, "rollout of "+args[0], donav1.NewInsightsClient(c.GRPC).GetRollout, request, func(d *donav1.RolloutDetail) []string {
+					return append(format(d), reportScripts(a, c, d.GetStatus(), formatScript)...)
+				})
 			})
 		},
 	}

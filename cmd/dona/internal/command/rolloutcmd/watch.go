@@ -22,6 +22,7 @@ type watcher struct {
 	exitOnApproval bool
 	printed        render.Printed
 	warned         render.Warned
+	shownScripts   map[string]bool // by rollout, check and verdict
 }
 
 func watchCommand(a *cliapp.App) *cobra.Command {
@@ -95,7 +96,9 @@ func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration 
 		}
 		view := render.RolloutOf(reply)
 		view.StepDwell = stepDuration
-		switch err := w.show(st, view, render.Line(view), render.Mark(view)); {
+		err := w.show(st, view, render.Line(view), render.Mark(view))
+		w.showScripts(c, st)
+		switch {
 		case err != nil || st.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
 			return true, err
 		case render.Ended(st.GetState()):
@@ -117,7 +120,9 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 	return c.WatchVariant(service, variant, func(v *donav1.VariantStatus) (bool, error) {
 		line, mark := render.VariantLine(v)
 		rollout := render.CurrentRollout(v)
-		switch err := w.show(v, render.Rollout{Status: rollout}, line, mark); {
+		err := w.show(v, render.Rollout{Status: rollout}, line, mark)
+		w.showScripts(c, rollout)
+		switch {
 		case err != nil:
 			return true, err
 		case render.Rejected(v):
