@@ -46,7 +46,7 @@ func testSites(t *testing.T, n *network, client *http.Client) {
 		run  func(*testing.T)
 	}{
 		{"three sites", s.threeSites}, {"notifications", s.notifications}, {"releases", s.releases}, {"settings", s.settings},
-		{"urgent fix and worker", s.urgentFix}, {"team first", s.teamFirst}, {"reboot", s.rebootAll}, {"old versions", s.prune}, {"removal", s.removal},
+		{"urgent fix and worker", s.urgentFix}, {"tests first", s.testsFirst}, {"reboot", s.rebootAll}, {"old versions", s.prune}, {"removal", s.removal},
 	} {
 		if !t.Run(stage.name, stage.run) {
 			return
@@ -232,19 +232,20 @@ func (s *server) urgentFix(t *testing.T) {
 	s.awaitSite(t, "web", "fix")
 }
 
-func (s *server) teamFirst(t *testing.T) {
-	const heading = "Show a version to your team first"
-	s.copyVersion(t, "web", "v4")
-	s.follow(t, heading, 0)
-	s.follow(t, heading, 1, "v2", "v4")
-	s.fails(t, "dona rollout watch web --variant v4 --exit-on-approval --max-wait 3m", "approv")
-	s.await(t, "/srv/web/v4", "curl", "-fsS", "--cookie", "team=open-sesame", "https://example.org/")
-	for range 100 {
-		if got := s.visitor.get("https://example.org/"); got != "/srv/web/fix web" {
-			t.Fatalf("before the approval, a visitor got %q", got)
+// testsFirst runs the guide's job with curl as the suite. TestPlaywright runs all of it.
+func (s *server) testsFirst(t *testing.T) {
+	const tools = `ssh() { shift; sh -c "$*"; }
+		npx() {
+			[ "$(curl -fsS -w '\n' 'https://example.org/?[1-100]' | sort -u)" = '/srv/web/fix web' ] &&
+				curl -fsS --cookie "$DONA_PREVIEW" https://example.org/ | grep /srv/web/v4
 		}
-	}
-	s.follow(t, heading, 2)
+		`
+	job := tools + strings.ReplaceAll(guide(t, testsHeading)[0], "example.com", "example.org")
+	s.copyVersion(t, "web", "v3")
+	s.copyVersion(t, "web", "v4")
+	s.follow(t, approvalHeading, 0)
+	s.fails(t, "version=v3; "+job, "v3 was not released", "e2e-tests")
+	s.fails(t, "version=v4; "+strings.Replace(job, "--max-wait 1h", "--max-wait 1s", 1), "no result within 1s")
 	s.awaitSite(t, "web", "v4")
 	s.sh(t, "dona rollout promote web --all")
 }

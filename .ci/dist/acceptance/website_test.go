@@ -29,10 +29,12 @@ def app(environ: dict[str, Any], start_response: Any) -> list[bytes]:
 `
 
 // guide returns the command blocks of a section of the website guide.
-func guide(t *testing.T, heading string) (blocks []string) {
+func guide(t *testing.T, heading string) []string { return guideBlocks(t, heading, "sh") }
+
+func guideBlocks(t *testing.T, heading, language string) (blocks []string) {
 	_, section, _ := strings.Cut(readFile(t, root+"/docs/guides/website.md"), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	for _, match := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(section, -1) {
 		blocks = append(blocks, match[1])
 	}
 	if len(blocks) == 0 {
