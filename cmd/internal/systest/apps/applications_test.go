@@ -27,6 +27,7 @@ type application struct {
 	database string // runs beside the versions, and listens on $DATA/db.sock
 	prepare  string // runs once, after the build of the old version
 	serve    string
+	health   string // a path for the health check, if the application listens before it can respond
 	seed     client // stores the site's content through the old version
 	visit    client // what each visitor does
 

@@ -168,9 +168,7 @@ func (m change) releaseBroken(s *site) result {
 		s.t.Errorf("the mistake was not rolled back: %s: %s", r.verdict, r.reason)
 	case m.excuse != "":
 	case m.usage != nil:
-		if limit := m.usage.maxFailures; limit > 0 && r.failedVisits > limit {
-			s.t.Errorf("%d actions failed before the rollback, want at most %d", r.failedVisits, limit)
-		}
+		m.usage.checkFailures(s, r)
 	case r.harmed > 0:
 		s.t.Errorf("%d requests reached the broken version", r.harmed)
 	case r.elapsed > rollbackLimit:

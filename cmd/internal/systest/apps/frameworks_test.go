@@ -25,10 +25,11 @@ var nextjs = application{
 	old:  nextPackages,
 	new:  nextPackages,
 	// With a fixed key, a server action has the same ID in all builds.
-	env:   []string{"NEXT_TELEMETRY_DISABLED=1", "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY=b25seS1mb3ItdGVzdHMtMQ=="},
-	build: `"$TESTDATA/build-once" .next NEXT_PUBLIC_VERSION=${VARIANT/control/v2} NEXT_PUBLIC_API=${API-$SITE} next build`,
-	serve: `exec next start --hostname 127.0.0.1 --port $PORT`,
-	visit: all(readShop, open("/products", interactive), read("/products", "Spelt")),
+	env:    []string{"NEXT_TELEMETRY_DISABLED=1", "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY=b25seS1mb3ItdGVzdHMtMQ=="},
+	build:  `"$TESTDATA/build-once" .next NEXT_PUBLIC_VERSION=${VARIANT/control/v2} NEXT_PUBLIC_API=${API-$SITE} next build`,
+	serve:  `exec next start --hostname 127.0.0.1 --port $PORT`,
+	health: "/login",
+	visit:  all(readShop, open("/products", interactive), read("/products", "Spelt")),
 	mistakes: []change{
 		{
 			name: "action-throws",

@@ -162,7 +162,11 @@ func (v version) awaitListener(t *testing.T) {
 // run starts a version under dona run, and waits until it listens.
 func (s *site) run(v version) {
 	args := []string{"run", s.name, "--host", s.Hosts[0].GRPC, "--identity", s.identity,
-		"--variant", v.variant, "--address", v.address, "--rehearse", "--", "bash"}
+		"--variant", v.variant, "--address", v.address, "--rehearse"}
+	if s.app.health != "" {
+		args = append(args, "--health", s.app.health, "--health-interval", "10s", "--health-timeout", "1m")
+	}
+	args = append(args, "--", "bash")
 	process := s.Start(s.name+"-"+v.variant, v.env, s.Program("dona"), append(args, v.script(s.app.serve)...)...)
 	s.versions = append(s.versions, process)
 	v.awaitListener(s.t)

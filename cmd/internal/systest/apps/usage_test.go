@@ -23,7 +23,7 @@ type usage struct {
 	users  []client // each user's action; a mistake must break the first one
 	pace   time.Duration
 
-	maxFailures int // if set, a mistake must be rolled back by this many failed actions
+	maxFailures int // if set, a mistake must be rolled back by this many failed writes
 	rejection   int // if set, a healthy version must return this status at least typoCount times
 }
 
@@ -51,6 +51,17 @@ func (u *usage) traffic(visitors []*visitor) traffic {
 		began := time.Now()
 		err := u.users[turn](visitors[turn])
 		return time.Since(began) + u.pace, err
+	}
+}
+
+// checkFailures checks the number of failed writes before a rollback.
+func (u *usage) checkFailures(s *site, r result) {
+	switch {
+	case u.maxFailures == 0:
+	case r.failedVisits == 0:
+		s.t.Errorf("no write failed, so the rollback has another cause: %s", r.reason)
+	case r.failedVisits > u.maxFailures:
+		s.t.Errorf("%d writes failed before the rollback, want at most %d", r.failedVisits, u.maxFailures)
 	}
 }
 
