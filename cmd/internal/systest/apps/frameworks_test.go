@@ -65,7 +65,8 @@ var sveltekit = application{
 	mistakes: []change{
 		{name: "page-throws"},
 		{name: "redirect-loop"},
-		{name: "no-assets", after: `rm -r build/client/_app`},
+		// Only the Link header and an inline import() name the scripts.
+		{name: "no-assets", after: `rm -r build/client/_app`, atNight: true, excuse: needsBrowser},
 	},
 	healthy: []change{
 		{name: "blocked-scraper", usage: withBots(1, "/products", http.StatusForbidden)},
