@@ -84,10 +84,13 @@ func (a *attempt) report(result flight.Result, sample report.Sample) {
 	}
 	// The compare gate must see a missing route even if another variant then serves it.
 	counts := sample.Selected && a.pick.assigned.use != forOtherGate
+	// A file that no variant has must count before a rollout too, or it would seem new during one.
+	usual := a.pick.assigned.use == notSampled || a.pick.assigned.use == forMonitoring
+	awaitsSearch := v.search == notSearched && v.followsPage(variant)
 	switch {
 	case counts && !sample.ForeignAsset:
 		a.pick.report(result, sample)
-	case counts && v.search == notSearched && v.followsPage(variant):
+	case awaitsSearch && (counts || usual):
 		v.held = &heldMiss{a.pick, result, sample}
 	default:
 		a.pick.Cancel()

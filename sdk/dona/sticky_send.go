@@ -53,6 +53,9 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 			return nil, err
 		}
 	}
+	if v.held != nil { // a second opinion took the place of the search
+		v.endSearch(maybeElsewhere)
+	}
 	if v.dependsOnVariant(resp, h.endpoint.Variant) {
 		cachecontrol.MakePrivate(resp.Header)
 	}
