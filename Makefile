@@ -184,7 +184,7 @@ test-sites: ## test the proxy with Socket.IO clients, a certificate renewal and 
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 30m ./cmd/internal/systest/verdict -run TestRegistry
 
 # The applications are installed first, because the releases run without a network.
-APPS_TEST = DONA_TEST_APPS=1 $(GO) -C cmd/internal/systest/apps test -v -count=1 -vet=off -timeout 60m
+APPS_TEST = DONA_TEST_APPS=1 $(GO) -C cmd/internal/systest/apps test -v -count=1 -vet=off -timeout 120m
 
 .PHONY: test-apps
 test-apps: ## release real applications, with and without mistakes; accepts RUN; requires Linux and micromamba

@@ -135,6 +135,11 @@ func rejectionConcern(f *donav1.FailedRoute) Concern {
 	return NoConcern
 }
 
+// mayBeMistakes reports whether one user may have tried a few wrong passwords, and given up.
+func mayBeMistakes(f *donav1.FailedRoute) bool {
+	return mayBlock(classify.ParseSymptom(f.GetSymptom())) && f.GetClients() == 1 && f.GetFailures() < 2*provingFailures
+}
+
 // trafficOf prefers the counts of a busy route, which include its visitors.
 func trafficOf(c *donav1.Comparison, f *donav1.FailedRoute) *donav1.ComparedTraffic {
 	for _, route := range c.GetRoutes() {

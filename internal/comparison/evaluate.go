@@ -18,6 +18,7 @@ type Assessment struct {
 	Concern    Concern `json:"concern,omitempty"`
 	Difference string  `json:"difference,omitempty"` // behind the concern
 	Recurring  bool    `json:"recurring,omitempty"`  // the same clients keep having it
+	Ordinary   bool    `json:"ordinary,omitempty"`   // a user's own mistakes would explain it
 	NoControl  bool    `json:"no_control,omitempty"` // the concern arose while stable had no traffic
 	Coverage   string  `json:"coverage,omitempty"`   // how much was measured
 
@@ -114,6 +115,7 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	}
 	if f.concern != NoConcern {
 		a.Concern, a.Difference, a.Recurring = f.concern, difference(f.symptom, f.subject().GetRoute()), f.recurs()
+		a.Ordinary = f.kind == onlyFailed && mayBeMistakes(f.failed)
 	}
 	return a, f
 }

@@ -104,8 +104,18 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	for _, a := range st.GetAnalysis() {
 		checks.add(quote(checkName(a)), Verdict(a.GetVerdict()), quote(a.GetDetail()))
 	}
-	r.tables = slices.DeleteFunc([]*table{traffic, opinionsTable(d.GetComparison(), quote), checks}, func(t *table) bool { return len(t.rows) == 1 })
+	tables := []*table{traffic, failedRoutesTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
+	r.tables = slices.DeleteFunc(tables, func(t *table) bool { return len(t.rows) == 1 })
 	return r
+}
+
+func failedRoutesTable(c *donav1.Comparison, quote func(string) string) *table {
+	t := &table{right: columns(2, 3, 4)}
+	t.add("Never worked on the canary", "Symptom", "Canary failed", "Stable worked", "Stable failed")
+	for _, f := range c.GetFailedRoutes() {
+		t.add(quote(f.GetRoute()), quote(f.GetSymptom()), fmt.Sprint(f.GetFailures()), fmt.Sprint(f.GetStableSuccesses()), fmt.Sprint(f.GetStableFailures()))
+	}
+	return t
 }
 
 // opinionsTable has no rows unless a proxy repeated a request.

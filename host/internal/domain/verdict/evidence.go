@@ -107,7 +107,7 @@ func (in *Input) investigates() bool {
 	if a.Concern != comparison.Possible {
 		return in.Dwell < limit && a.Concern != comparison.NoConcern
 	}
-	if p.Spec.GetEvidenceWaitSeconds() > 0 { // many good releases raise so weak a concern
+	if p.Spec.GetEvidenceWaitSeconds() > 0 || a.Ordinary { // many good releases raise so weak a concern
 		limit = min(limit, p.evidenceWait()+maxEarlyWait)
 	}
 	return in.Dwell < limit && in.waitsForEvidence() && in.evidenceGathered() < concernFactor

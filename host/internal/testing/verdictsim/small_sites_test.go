@@ -163,6 +163,21 @@ func TestUntidySitesArePromoted(t *testing.T) {
 	}
 }
 
+func TestAForgottenPasswordDoesNotTripleTheWait(t *testing.T) {
+	var attempts atomic.Int64
+	site := team(1, 1, breaks(savePath, http.StatusForbidden, &attempts))
+	user := site.rewrite
+	site.rewrite = func(r *request, page string, random *rand.Rand) {
+		user(r, page, random)
+		if n := attempts.Load(); n >= 5 { // the user has given up
+			r.method, r.path = http.MethodGet, "/"
+		} else if n > 0 {
+			r.method, r.path = http.MethodPost, savePath
+		}
+	}
+	smallSite(site, 1).run(t, func(_ *testing.T, s *simulation) { s.expect(15*time.Minute, promoted, "not proven: .*returned 403") })
+}
+
 func TestBrokenRedirects(t *testing.T) {
 	for name, edit := range map[string]func(*exchange){
 		"to a missing page": redirects("/board", "/missing"),
