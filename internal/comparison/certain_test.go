@@ -79,6 +79,22 @@ func TestDrawsDoNotMultiplyAVisitor(t *testing.T) {
 	}
 }
 
+func TestOnlyAPageThatAlwaysRedirectsHasMoved(t *testing.T) {
+	for every, want := range map[uint32]donav1.Verdict{1: donav1.Verdict_VERDICT_PASS, 5: donav1.Verdict_VERDICT_BREACH} {
+		r := NewRecorder(nil)
+		for client := uint32(1); client <= 400; client++ {
+			calls := []Call{call(client, "GET /cart", classify.None)}
+			if calls[0].Canary && client%every == 0 {
+				calls[0].Symptom, calls[0].Code = classify.Redirect, "307"
+				calls[0].Sample = &donav1.CallSample{Redirect: classify.WithinSite, RedirectRoute: classify.Hash("GET /other")}
+				calls = append(calls, call(client, "GET /other", classify.None))
+			}
+			r.Add(calls, start)
+		}
+		expectDetail(t, r, want, "^no worse|^GET /cart redirected")
+	}
+}
+
 func TestOnlyAFewAddressesMayBeBlocked(t *testing.T) {
 	for _, c := range []struct {
 		addresses, blocked uint32

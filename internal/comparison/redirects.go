@@ -1,6 +1,7 @@
 package comparison
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -34,8 +35,22 @@ func (r Recorder) excusesRedirect(call Call) bool {
 	}
 	link.Count++
 	r.Redirects = append(r.Redirects[max(0, len(r.Redirects)+1-maxRedirects):], link)
+	if link.To != link.From && r.stillServes(call) {
+		return false
+	}
 	unfollowed := link.Count <= unfollowedRedirects && lookUp(r.Ledger.GetPages(), link.To) == nil
 	return (unfollowed || r.targetWorks(link)) && !r.collectsPages(link.To)
+}
+
+// stillServes reports whether a page that redirects is also served at its own address. It has not
+// moved then, and the redirect may stand for an error or a lost session.
+func (r Recorder) stillServes(call Call) bool {
+	route := classify.Hash(call.Route)
+	page := lookUp(r.Ledger.GetPages(), route)
+	if page.has(flagHasQueries) {
+		page = lookUp(r.Ledger.GetPages(), combine(route, cmp.Or(call.Sample.GetQuery(), noQuery)))
+	}
+	return page.has(flagCanaryServed) || !call.servedByCanary() && page.count(colServed) > 0
 }
 
 // hasMoved reports whether the canary's latest redirect of a route is a normal response.
