@@ -33,7 +33,8 @@ settings.configure(
 def form(request: HttpRequest, field: str, status: str = "") -> HttpResponse:
     return HttpResponse(f"""<!doctype html><title>Notes</title>
         <img src="https://elsewhere.example.com/pixel"><p role="status">{escape(status)}</p>
-        <form method="post"><input type="hidden" name="csrfmiddlewaretoken" value="{get_token(request)}">
+        <form method="post">
+        <input type="hidden" name="csrfmiddlewaretoken" value="{get_token(request)}">
         <label>{field} <input name="{field}"></label><button>Submit</button></form>""")
 
 
@@ -64,5 +65,6 @@ def app(environ: dict[str, Any], start_response: Any) -> Any:
     if not environ.get("HTTP_USER_AGENT", "").lower().startswith(("dona", "dodona")):
         headers = {name: value for name, value in environ.items() if name.startswith("HTTP_")}
         with open(DATA / "requests", "a") as log:
-            log.write(f"{Path.cwd().name} {environ['REQUEST_METHOD']} {environ['PATH_INFO']} {headers}\n")
+            request = f"{environ['REQUEST_METHOD']} {environ['PATH_INFO']}"
+            log.write(f"{Path.cwd().name} {request} {headers}\n")
     return site(environ, start_response)
