@@ -18,7 +18,7 @@ var commandGroups = map[string][]helpGroup{
 	"dona rollout": {
 		{"Follow a rollout", "watch status report list"},
 		{"Go back or try again", "rollback abort accept lift"},
-		{"Control a rollout", "start approve pause resume promote weights"},
+		{"Control a rollout", "start preview approve pause resume promote weights"},
 		{"Try a check", "replay"},
 	},
 	"dona pool": {
