@@ -156,11 +156,15 @@ func trafficOf(c *donav1.Comparison, f *donav1.FailedRoute) *donav1.ComparedTraf
 
 // describeFailedRoute describes a finding of certainFault.
 func (f finding) describeFailedRoute(c *donav1.Comparison, canaryName, stableName string) (text string, basis *donav1.ComparedTraffic) {
-	if requestCounts(f.subject(), f.symptom).showDifference() {
+	n, served := f.failed.GetFailures(), f.failed.GetStableSuccesses()
+	basis = f.traffic
+	switch {
+	case requestCounts(f.subject(), f.symptom).showDifference():
 		text, basis = f.describe(c, canaryName, stableName)
-	} else {
-		n := f.failed.GetFailures()
-		basis = f.traffic
+	case served > 0: // stable has the symptom so often that only the successes differ visibly
+		text = fmt.Sprintf("%s; it responded normally to 0 of %d requests on %s, and %d of %d on %s",
+			statement(basis, f.symptom), n, canaryName, served, served+f.failed.GetStableFailures(), stableName)
+	default:
 		text = fmt.Sprintf("%s for %d of %d requests on %s, and has worked on %s", statement(basis, f.symptom), n, n, canaryName, stableName)
 	}
 	if f.failed.GetRedirect() == classify.ToLocalhost {
