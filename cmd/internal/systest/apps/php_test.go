@@ -44,7 +44,7 @@ var wordpress = application{
 	mistakes: []change{
 		{name: "lost-save-route", usage: threeEditors(humanPace)},
 		{name: "lost-save-route-busy", env: "CHANGE=lost-save-route", usage: threeEditors(fastPace)},
-		{name: "rejected-saves", usage: rejectedEditors()},
+		{name: "rejected-saves", usage: threeEditors(humanPace)},
 		{name: "broken-dashboard", usage: &usage{arrive: wordpressLogin, users: times(1, readDashboard), pace: humanPace}},
 		{name: "broken-pages"},
 		{name: "no-images", after: `rm -r public/wp-content/uploads`, atNight: true, excuse: needsContent},
@@ -71,13 +71,6 @@ func wordpressWithQueries() application {
 func threeEditors(pace time.Duration) *usage {
 	users := append(times(3, editPost), readBlog, readBlog)
 	return &usage{arrive: wordpressLogin, users: users, pace: pace, maxFailures: maxFailedSaves}
-}
-
-// rejectedEditors allows more failures, because the 400 responses of one editor prove nothing.
-func rejectedEditors() *usage {
-	editors := threeEditors(humanPace)
-	editors.maxFailures *= 2
-	return editors
 }
 
 func wordpressLogin(v *visitor) error {
