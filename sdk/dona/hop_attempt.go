@@ -228,12 +228,25 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	if !first {
 		return result
 	}
+	if a.pageMovedOn(result) {
+		result.Class = flight.Unreported
+	}
 	if a.purpose.Allows(purpose.ReportOutcome) {
 		a.report(result, a.sample(how == flight.Completed))
 	} else {
 		a.pick.Cancel()
 	}
 	return result
+}
+
+// visitorPatience is the shortest wait after which a person could give up on a request.
+const visitorPatience = time.Second
+
+// pageMovedOn reports whether a page has cancelled a read that it no longer needs, such as a
+// prefetch when its tab closes, or a search after the next key.
+func (a *attempt) pageMovedOn(result flight.Result) bool {
+	cancelledEarly := result.Class == flight.Abandoned && result.Latency < visitorPatience
+	return cancelledEarly && reqkind.IsRead(a.req) && reqkind.IsFromBrowserPage(a.req)
 }
 
 func safeMethod(method string) bool {

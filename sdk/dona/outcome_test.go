@@ -91,6 +91,12 @@ func TestHTTPOutcomes(t *testing.T) {
 		r.Header.Set("Content-Type", "application/grpc")
 		r.Header.Set("Grpc-Timeout", "4S")
 	}
+	fetchBy := func(agent string) func(*http.Request) {
+		return func(r *http.Request) {
+			r.Header.Set("Sec-Fetch-Mode", "cors")
+			r.Header.Set("User-Agent", agent)
+		}
+	}
 	for _, c := range []struct {
 		name, path, end, want string
 		prepare               func(*http.Request)
@@ -112,6 +118,9 @@ func TestHTTPOutcomes(t *testing.T) {
 		{name: "slow reader's deadline", path: "data/hang", end: "deadline", readAfter: 2 * limit, want: "ok 200 0s"},
 		{name: "cancel before headers", path: "hang", end: "cancel", want: "abandoned 4s"},
 		{name: "cancel in body", path: "data/hang", end: "cancel", want: "abandoned 4s"},
+		{name: "a page moves on", path: "hang", end: "cancel early", prepare: fetchBy("Mozilla/5.0")},
+		{name: "a page gives up", path: "hang", end: "cancel", prepare: fetchBy("Mozilla/5.0"), want: "abandoned 4s"},
+		{name: "a program gives up early", path: "hang", end: "cancel early", prepare: fetchBy("node"), want: "abandoned 1s"},
 		{name: "cancel after error status", path: "500/data/hang", end: "cancel", want: "failed 500 4s"},
 		{name: "stream cancelled", path: "events/sleep/data/hang", end: "cancel", want: "ok 200 1s"},
 		{name: "stream deadline", path: "events/data/hang", end: "deadline", want: "ok 200 0s"},
@@ -149,6 +158,8 @@ func TestHTTPOutcomes(t *testing.T) {
 					clientTimeout = limit
 				case "cancel":
 					time.AfterFunc(limit, func() { cancel(errors.New("a sibling failed")) })
+				case "cancel early":
+					time.AfterFunc(900*time.Millisecond, func() { cancel(nil) })
 				case "deadline":
 					var stop func()
 					ctx, stop = context.WithTimeout(ctx, limit)

@@ -38,6 +38,11 @@ func Of(req *http.Request) (k Kind) {
 	return k
 }
 
+// IsFromBrowserPage excludes programs such as Node.js, which send Sec-Fetch-Mode as a page does.
+func IsFromBrowserPage(req *http.Request) bool {
+	return Of(req).FromPage && strings.HasPrefix(req.UserAgent(), "Mozilla/")
+}
+
 // IsRead reports whether the method is GET or HEAD.
 func IsRead(req *http.Request) bool {
 	return req.Method == "" || req.Method == http.MethodGet || req.Method == http.MethodHead
