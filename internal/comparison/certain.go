@@ -122,9 +122,14 @@ func rejectionConcern(f *donav1.FailedRoute) Concern {
 	own := ownFailures(f)
 	mayBeBlocked := f.GetCode() == "403" && f.GetClients() == 1
 	neverOnStable := f.GetStableFailures() == 0 && f.GetStableSuccesses() >= provingFailures
+	// Unlike 401, 409 or 422, status 400 does not say that the user has entered something wrong.
+	malformedWrite := f.GetCode() == "400" && isWrite(classify.Method(f.GetRoute()))
+	newlyMalformed := malformedWrite && neverOnStable && f.GetRegressedClients() > 0
 	switch {
 	case own < provingFailures:
 		return NoConcern
+	case own > provingFailures && newlyMalformed:
+		return Proven
 	case f.GetRegressedFailures() >= provingFailures && !mayBeBlocked:
 		return Proven
 	case own >= 2*provingFailures && f.GetClients() >= minAffected && neverOnStable:

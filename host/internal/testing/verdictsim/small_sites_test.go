@@ -63,7 +63,7 @@ func TestFewUsersProveABrokenRoute(t *testing.T) {
 		{1, 1, savePath, 405, 6, `returned 405`},
 		{1, 0, "/board", 500, 8, `^GET /#[0-9a-f]{8} failed \(500\)`},
 		{5, 5, savePath, 401, 12, `returned 401`},
-		{5, 5, savePath, 400, 12, `returned 400`},
+		{5, 5, savePath, 400, 6, `returned 400`},
 		{1, 1, savePath, 400, 20, `returned 400`},
 		{5, 0, "/?page_id=7", 500, 6, `^GET /\?#[0-9a-f]{8} failed \(500\)`},
 	} {
@@ -144,6 +144,7 @@ func TestUntidySitesArePromoted(t *testing.T) {
 		for name, site := range map[string]release{
 			"a mistyped password": team(5, 1, mistypes(401)),
 			"an invalid form":     team(1, 1, mistypes(422)),
+			"five bad requests":   team(3, 3, mistypes(400)),
 			"a moved page":        team(6, 3, redirects("/pricing", "/plans")),
 			"a moved first page":  team(6, 3, redirects("/", "/board")),
 			"an added parameter":  team(6, 3, redirects("/board", "/board?_rsc=1")),
