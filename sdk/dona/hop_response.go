@@ -128,8 +128,9 @@ func (a *attempt) buffered() bool {
 // until its connection closes. Closing with an unread upload resets the connection.
 func (a *attempt) resetEndsRejection(err error) bool {
 	r := a.resp
-	return reqkind.HasBody(a.req) && r.StatusCode >= http.StatusBadRequest && r.ProtoMajor == 1 &&
-		r.ContentLength < 0 && len(r.TransferEncoding) == 0 && errors.Is(err, syscall.ECONNRESET)
+	rejectsUpload := reqkind.HasBody(a.req) && r.StatusCode >= http.StatusBadRequest
+	lastsUntilClose := r.ProtoMajor == 1 && r.ContentLength < 0 && len(r.TransferEncoding) == 0
+	return rejectsUpload && lastsUntilClose && errors.Is(err, syscall.ECONNRESET)
 }
 
 func (a *attempt) Close() error {
