@@ -49,11 +49,11 @@ func (s *previewsServer) describe(tx store.ReadTx, req *donav1.CreatePreviewRequ
 	case req.Variant != "" && req.Variant != target.Variant:
 		return nil, refusal.New(refusal.Precondition, "the canary of %s is %s, not %s", req.Service, target.Variant, req.Variant)
 	}
-	sites, sitesErr := pages.Addresses(tx, req.Service)
+	site, siteErr := pages.RegisteredOrigin(tx, req.Service)
 	older, olderErr := s.c.Watchers.WithoutPreviews(tx, req.Service)
 	return &donav1.Preview{
 		Service: req.Service, Variant: target.Variant, RolloutId: target.RolloutId,
 		Token: preview.Token(built.Config.CookieKey, req.Service, target),
-		Sites: sites, OlderCallers: uint32(older),
-	}, cmp.Or(sitesErr, olderErr)
+		Site:  site, OlderCallers: uint32(older),
+	}, cmp.Or(siteErr, olderErr)
 }

@@ -80,9 +80,7 @@ type Preview struct {
 	RolloutId string                 `protobuf:"bytes,3,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
 	// A secret. Send it in the header Dona-Preview, or open SITE/_dona/preview#TOKEN in a browser.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	// The site's known addresses, such as https://example.com. Unless an endpoint has registered
-	// one, they come from visitors' Host headers.
-	Sites []string `protobuf:"bytes,5,rep,name=sites,proto3" json:"sites,omitempty"`
+	Site  string `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"` // such as https://example.com, if an endpoint has registered it as rehearse_url
 	// Callers of the service that would ignore the token, because they or their hosts are of a
 	// release without previews. A proxy among them could send a test to stable.
 	OlderCallers  uint32 `protobuf:"varint,6,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"`
@@ -148,11 +146,11 @@ func (x *Preview) GetToken() string {
 	return ""
 }
 
-func (x *Preview) GetSites() []string {
+func (x *Preview) GetSite() string {
 	if x != nil {
-		return x.Sites
+		return x.Site
 	}
-	return nil
+	return ""
 }
 
 func (x *Preview) GetOlderCallers() uint32 {
@@ -169,14 +167,14 @@ const file_dona_v1_preview_proto_rawDesc = "" +
 	"\x15dona/v1/preview.proto\x12\adona.v1\"J\n" +
 	"\x14CreatePreviewRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
-	"\avariant\x18\x02 \x01(\tR\avariant\"\xad\x01\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\"\xab\x01\n" +
 	"\aPreview\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x03 \x01(\tR\trolloutId\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\x12\x14\n" +
-	"\x05sites\x18\x05 \x03(\tR\x05sites\x12#\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x12\x12\n" +
+	"\x04site\x18\x05 \x01(\tR\x04site\x12#\n" +
 	"\rolder_callers\x18\x06 \x01(\rR\folderCallers2L\n" +
 	"\bPreviews\x12@\n" +
 	"\rCreatePreview\x12\x1d.dona.v1.CreatePreviewRequest\x1a\x10.dona.v1.PreviewB\x8f\x01\n" +

@@ -18,9 +18,8 @@ function PreviewLoader({ status: { service, canary_variant: variant } }: { statu
   return result ? <PreviewLinks preview={result} /> : <p class="muted">Creating the link…</p>;
 }
 
-function PreviewLinks({ preview: { variant, token, sites = [], older_callers: older } }: { preview: Preview }) {
-  // Any visitor can add a site with a Host header, so the user chooses among several.
-  const [address, setAddress] = useState((sites.length === 1 && sites[0]) || "");
+function PreviewLinks({ preview: { variant, token, site: known = "", older_callers: older } }: { preview: Preview }) {
+  const [address, setAddress] = useState(known);
   const site = address.trim().replace(/\/+$/, "");
   const link = `${site}/_dona/preview#${token}`;
   return (

@@ -78,6 +78,20 @@ func SetSite(tx store.Tx, service, siteURL string) error {
 	return store.Save(tx, Key(service), record)
 }
 
+// RegisteredOrigin returns the scheme and host from SetSite, or "". Unlike Origin, it never comes
+// from a visitor's Host header, so a secret may be sent there.
+func RegisteredOrigin(tx store.ReadTx, service string) (string, error) {
+	record, err := load(tx, service)
+	if err != nil || record.SiteUrl == "" {
+		return "", err
+	}
+	site, err := safepath.ParseURL(record.SiteUrl)
+	if err != nil {
+		return "", err
+	}
+	return site.Scheme + "://" + site.Host, nil
+}
+
 // valid repeats the proxy's checks, so that a rehearsal stays safe with any reporter.
 func valid(p *donav1.Page) bool {
 	u, err := safepath.ParseURL(p.GetUrl())

@@ -42,6 +42,20 @@ func visit(url string, visits uint64, at time.Time) func(store.Tx) error {
 	}
 }
 
+func TestAVisitorCannotRegisterTheSite(t *testing.T) {
+	register := func(tx store.Tx) error { return SetSite(tx, "web", site+"/shop") }
+	expect := func(want string) func(store.Tx) error {
+		return func(tx store.Tx) error {
+			got, err := RegisteredOrigin(tx, "web")
+			if got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+			return err
+		}
+	}
+	listAfter(t, nil, visit("http://other/", 3, today), expect(""), register, expect(site))
+}
+
 func TestList(t *testing.T) {
 	listed := &donav1.StartRolloutRequest{RehearsePaths: []string{"/search?q=a", "/jobs/1"}, RehearseExclude: []string{"/jobs"}}
 	register := func(tx store.Tx) error { return SetSite(tx, "web", site) }

@@ -1,6 +1,7 @@
 package rolloutcmd
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"strings"
@@ -57,7 +58,7 @@ Anyone who has the token can use the canary, so treat it as a secret.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&o.site, "url", "", "the site's public `URL` (default: the only one that the host knows)")
+	flags.StringVar(&o.site, "url", "", "the site's public `URL` (default: the --rehearse-url of dona run)")
 	flags.StringVar(&o.variant, "variant", "", "fail unless this variant is the canary")
 	flags.StringVar(&o.print, "print", "", "print only one `FIELD`: link, header, cookie or token")
 	flags.BoolVar(&o.skipCheck, "skip-check", false, "send no request to the site")
@@ -96,9 +97,9 @@ func (o *previewOptions) run(a *cliapp.App, c *cliapp.Conn, service string) erro
 		return cliapp.Failf("FAILED_PRECONDITION", "%s has callers without preview support (%d), which could send a test to stable; "+
 			"upgrade the hosts and the proxies to 0.6.0, or pass --allow-older-callers if none of these callers serves the site", service, p.OlderCallers)
 	}
-	site, err := o.chooseSite(p)
-	if err != nil {
-		return err
+	site := cmp.Or(strings.TrimRight(o.site, "/"), p.Site)
+	if site == "" {
+		return cliapp.Usagef("the address of %s is unknown; pass it as in --url https://example.com", service)
 	}
 	if !o.skipCheck {
 		if err := checkPreview(c.Ctx, site+preview.Path, p.Token, c.Timeout); err != nil {
@@ -120,18 +121,4 @@ func (o *previewOptions) run(a *cliapp.App, c *cliapp.Conn, service string) erro
 		"  in a browser  "+result.Link,
 		"  to leave it   "+result.ExitLink,
 		"  in tests      "+result.Header)
-}
-
-// chooseSite does not choose among several known sites, because any visitor can add one with a
-// Host header, and would then get the token.
-func (o *previewOptions) chooseSite(p *donav1.Preview) (string, error) {
-	switch {
-	case o.site != "":
-		return strings.TrimRight(o.site, "/"), nil
-	case len(p.Sites) == 1:
-		return p.Sites[0], nil
-	case len(p.Sites) == 0:
-		return "", cliapp.Usagef("the address of %s is unknown; pass it as in --url https://example.com", p.Service)
-	}
-	return "", cliapp.Usagef("%s has several addresses; pass one with --url: %s", p.Service, render.Clean(strings.Join(p.Sites, ", ")))
 }
