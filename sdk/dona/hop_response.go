@@ -21,7 +21,9 @@ import (
 // wrap makes the attempt the body of its response.
 func (a *attempt) wrap(resp *http.Response) {
 	kind := contentType(resp.Header)
-	a.isScript = runsAsScript(a.req, resp)
+	if a.hop.visit != nil || a.pick.assigned.use != notSampled { // otherwise, do not wait for the body
+		a.isScript = runsAsScript(a.req, resp)
+	}
 	if v := a.hop.visit; v != nil {
 		v.IsScript = a.isScript
 	}
