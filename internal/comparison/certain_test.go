@@ -37,6 +37,7 @@ func TestRoutesThatOnlyFail(t *testing.T) {
 		"a cold start":                  {"a:v1:200 " + times(5, "a:v2:503 b:v1:200"), Likely},
 		"one error on stable":           {"b:v1:200 " + times(5, "a:v2:500") + "a:v1:503", Likely},
 		"stable fails alike":            {"a:v1:200 " + times(5, "a:v2:500 b:v1:500"), NoConcern},
+		"stable rejects a bot":          {"a:v1:200 " + times(3, "c:v1:403") + times(5, "a:v2:500"), Likely},
 		"perhaps a broken client":       {times(9, "a:v2:500 b:v1:200"), Likely},
 		"a broken client":               {times(9, "a:v2:500 b:v1:200") + times(5, "a:v1:500 b:v1:200"), NoConcern},
 		"a forgotten password":          {"a:v1:200 b:v1:200 b:v2:401 " + times(20, "a:v2:401"), Possible},
@@ -119,5 +120,42 @@ func TestOnlyAFewAddressesMayBeBlocked(t *testing.T) {
 			r.Add([]Call{one}, start)
 		}
 		expectDetail(t, r, c.want, "returned 403|not tested: 1 address that only the canary blocks")
+	}
+}
+
+func TestALoginRedirectDoesNotClearServerErrors(t *testing.T) {
+	for control, want := range map[string]Concern{"a:v1:200": Likely, "b:v1:200": NoConcern} {
+		r := NewRecorder(nil)
+		play(r, "GET /board", control+strings.Repeat(" a:v2:500", provingFailures))
+		for _, canary := range []bool{false, true} {
+			loggedOut := call(7, "GET /board", classify.Redirect)
+			loggedOut.Canary, loggedOut.Code = canary, "302"
+			loggedOut.Sample = &donav1.CallSample{Redirect: classify.ToOtherSite, AnonymousRead: true}
+			r.Add([]Call{loggedOut}, start)
+		}
+		if got := certainFault(r.Summary(start)).concern; got != want {
+			t.Errorf("after %s: got concern %d, want %d", control, got, want)
+		}
+	}
+}
+
+func TestSecondOpinionsExcuseOnlyTheirOwnPage(t *testing.T) {
+	const working, broken, other, unknown = 2, 3, 4, 0
+	for query, want := range map[uint32]Concern{broken: NoConcern, unknown: NoConcern, other: Likely} {
+		r := NewRecorder(nil)
+		view := func(page uint32, canary bool, code string) {
+			one := call(7, "GET /", classify.Code(code))
+			one.Canary, one.Code, one.Sample = canary, code, &donav1.CallSample{Visitor: 7, Query: page}
+			r.Add([]Call{one}, start)
+		}
+		view(broken, false, "200")
+		view(working, true, "200")
+		for range provingFailures {
+			view(broken, true, "500")
+			r.AddOpinions(&donav1.RouteOpinions{Route: "GET /", Query: query, Agreed: 1, StableFailed: 1})
+		}
+		if got := certainFault(r.Summary(start)).concern; got != want {
+			t.Errorf("stable fails the query %d: got concern %d, want %d", query, got, want)
+		}
 	}
 }

@@ -241,7 +241,8 @@ func (l ledger) addOpinions(o *donav1.RouteOpinions) {
 		row.addStable(colServed)
 	}
 	for _, s := range l.GetSuspects() {
-		if s.Route != classify.Hash(o.Route) {
+		otherPage := o.Query != wholeRoute && s.Query != wholeRoute && s.Query != o.Query
+		if s.Route != classify.Hash(o.Route) || otherPage {
 			continue
 		}
 		agreed := o.StableFailed

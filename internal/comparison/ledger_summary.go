@@ -24,7 +24,8 @@ func (r Recorder) summarizeLedger(c *donav1.Comparison) {
 	}
 	for _, s := range l.GetSuspects() {
 		moved := columnOfRoute(s.Counts) == colRedirected && s.Counts.GetRedirect() == classify.WithinSite && r.hasMoved(s.Route)
-		if moved || !l.hasWorked(s) || l.rowOf(s).worksOnCanary() {
+		works := l.rowOf(s).worksOnCanary() && !l.failsInPlaceOfContent(s)
+		if moved || works || !l.hasWorked(s) {
 			continue
 		}
 		failed := l.summarize(s)
@@ -43,6 +44,21 @@ func (l ledger) rowOf(s *statev1.SuspectRoute) ledgerRow {
 	return lookUp(l.Pages, combine(s.Route, s.Query))
 }
 
+func (l ledger) clientRowOf(s *statev1.SuspectRoute, client *statev1.SuspectRoute_Client) ledgerRow {
+	return lookUp(l.ClientPages, combine(combine(s.Route, s.Query), client.Hash))
+}
+
+// failsInPlaceOfContent reports whether a client keeps getting server errors for a page that stable
+// has served to it. That the canary redirects other clients, such as to a login, is then no excuse.
+func (l ledger) failsInPlaceOfContent(s *statev1.SuspectRoute) bool {
+	if columnOfRoute(s.Counts) != colFailed || isWrite(s.Method) {
+		return false
+	}
+	return slices.ContainsFunc(s.Clients, func(client *statev1.SuspectRoute_Client) bool {
+		return client.Failures >= doubtFailures && l.clientRowOf(s, client).count(colServed) > 0
+	})
+}
+
 // hasWorked reports whether stable has ever done better on a suspect's page.
 func (l ledger) hasWorked(s *statev1.SuspectRoute) bool {
 	return workedIn(l.rowOf(s), columnOfRoute(s.Counts))
@@ -56,9 +72,13 @@ func workedIn(row ledgerRow, column int) bool {
 func (l ledger) summarize(s *statev1.SuspectRoute) *donav1.FailedRoute {
 	f, row, column := proto.CloneOf(s.Counts), l.rowOf(s), columnOfRoute(s.Counts)
 	f.StableSuccesses, f.StableFailures = row.onStable(column)
-	f.StableFailing = row.failedLast(outageFailures) || row.failedLast(1) && f.StableFailures > f.StableSuccesses
+	// Any client can make stable reject requests, which explains no server error.
+	onlyRejects := column == colFailed && f.StableFailures < outageFailures
+	keepsFailing := row.failedLast(outageFailures) && !onlyRejects
+	usuallyFails := row.failedLast(1) && f.StableFailures > f.StableSuccesses
+	f.StableFailing = keepsFailing || usuallyFails
 	for _, client := range s.Clients {
-		own := lookUp(l.ClientPages, combine(combine(s.Route, s.Query), client.Hash))
+		own := l.clientRowOf(s, client)
 		better, alike := own.onStable(column)
 		worked := workedIn(own, column)
 		if !worked && alike >= min(client.Failures, provingFailures) { // the fault follows the client

@@ -37,6 +37,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		o.Route = route
 		s.client.reporter.Opinion(s.name, settings.CanaryVariant, version, o)
 	}
+	query := max(classify.Query(req.URL.RawQuery), classify.NoQuery)
 	switch {
 	case !h.purpose.Allows(purpose.ThenOpinion):
 		return resp
@@ -45,7 +46,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		return resp
 	case !h.wantsOpinion(req, symptom):
 		return resp
-	case classify.Covers(settings.Accepted, symptom.String()+":"+classify.Page(route, classify.Query(req.URL.RawQuery))):
+	case classify.Covers(settings.Accepted, symptom.String()+":"+classify.Page(route, query)):
 		return resp
 	case !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
 		return resp
@@ -59,11 +60,11 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	switch {
 	case req.Context().Err() != nil: // the visitor has left
 	case err != nil, classify.Status(other.StatusCode) == classify.Failure:
-		report(&donav1.RouteOpinions{Agreed: 1, StableFailed: 1})
+		report(&donav1.RouteOpinions{Query: query, Agreed: 1, StableFailed: 1})
 	case !succeeded(other):
-		report(&donav1.RouteOpinions{Agreed: 1})
+		report(&donav1.RouteOpinions{Query: query, Agreed: 1})
 	default:
-		report(&donav1.RouteOpinions{Differed: 1, Code: strconv.Itoa(resp.StatusCode)})
+		report(&donav1.RouteOpinions{Query: query, Differed: 1, Code: strconv.Itoa(resp.StatusCode)})
 		if replace {
 			resp, other = other, resp
 			h.endpoint = pick.Endpoint

@@ -3496,6 +3496,7 @@ type RouteOpinions struct {
 	Agreed        uint64                 `protobuf:"varint,4,opt,name=agreed,proto3" json:"agreed,omitempty"`                                 // stable did not succeed either
 	StableFailed  uint64                 `protobuf:"varint,5,opt,name=stable_failed,json=stableFailed,proto3" json:"stable_failed,omitempty"` // of those, stable gave a 5xx status or no response
 	Code          string                 `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                      // the canary's status in the latest pair that differed
+	Query         uint32                 `protobuf:"varint,7,opt,name=query,proto3" json:"query,omitempty"`                                   // in a proxy's report of pairs: as in CallSample, but 1 = no query, and 0 = unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3570,6 +3571,13 @@ func (x *RouteOpinions) GetCode() string {
 		return x.Code
 	}
 	return ""
+}
+
+func (x *RouteOpinions) GetQuery() uint32 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
 }
 
 // What a caller found out about a service without making a call. Best effort.
@@ -9334,14 +9342,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"corsOrigin\x12\x16\n" +
 	"\x06visits\x18\x04 \x01(\x04R\x06visits\x12\x1c\n" +
 	"\taddresses\x18\x05 \x01(\rR\taddresses\x12\x16\n" +
-	"\x06listed\x18\x06 \x01(\bR\x06listed\"\xaa\x01\n" +
+	"\x06listed\x18\x06 \x01(\bR\x06listed\"\xc0\x01\n" +
 	"\rRouteOpinions\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x16\n" +
 	"\x06normal\x18\x02 \x01(\x04R\x06normal\x12\x1a\n" +
 	"\bdiffered\x18\x03 \x01(\x04R\bdiffered\x12\x16\n" +
 	"\x06agreed\x18\x04 \x01(\x04R\x06agreed\x12#\n" +
 	"\rstable_failed\x18\x05 \x01(\x04R\fstableFailed\x12\x12\n" +
-	"\x04code\x18\x06 \x01(\tR\x04code\"\xb7\x01\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\x12\x14\n" +
+	"\x05query\x18\a \x01(\rR\x05query\"\xb7\x01\n" +
 	"\x0fRoutingProblems\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1e\n" +
 	"\n" +

@@ -17,11 +17,3 @@ func (b *Batch) isAccepted(call *donav1.CallOutcome) bool {
 	}
 	return classify.Covers(b.accepted, symptom.String()+":"+classify.ExactPage(sample.GetRoute(), sample.GetQuery()))
 }
-
-// pageOf returns the exact page of second opinions. Proxies name one without a query by its route.
-func pageOf(o *donav1.RouteOpinions) string {
-	if route, query := classify.SplitPage(o.GetRoute()); query == "" {
-		return classify.ExactPage(route, 0)
-	}
-	return o.GetRoute()
-}

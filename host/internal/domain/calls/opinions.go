@@ -33,11 +33,11 @@ func AddOpinions(tx store.Tx, report *donav1.RehearsalReport, wall time.Time) er
 	for _, o := range report.Opinions {
 		// A proxy may not know of an accepted difference yet, and does not know the explicit limits.
 		symptom := classify.Code(o.GetCode())
-		allowed := symptom == classify.None || classify.Covers(recorder.Accepted, symptom.String()+":"+pageOf(o))
+		allowed := symptom == classify.None || classify.Covers(recorder.Accepted, symptom.String()+":"+classify.ExactPage(o.GetRoute(), o.GetQuery()))
 		switch {
 		case !validOpinions(o):
 		case allowed, listsStatus(statuses.Success, &donav1.CallOutcome{Code: o.Code}):
-			recorder.AddOpinions(&donav1.RouteOpinions{Route: o.Route, Normal: o.Normal, Agreed: o.Agreed, StableFailed: o.StableFailed})
+			recorder.AddOpinions(&donav1.RouteOpinions{Route: o.Route, Query: o.Query, Normal: o.Normal, Agreed: o.Agreed, StableFailed: o.StableFailed})
 		default:
 			recorder.AddOpinions(o)
 		}

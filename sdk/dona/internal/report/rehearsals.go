@@ -35,7 +35,9 @@ func (r *Reporter) Opinion(service, canary string, version uint64, o *donav1.Rou
 		if report.CanaryVariant != canary {
 			report.CanaryVariant, report.ConfigVersion, report.Opinions = canary, version, nil
 		}
-		at := slices.IndexFunc(report.Opinions, func(other *donav1.RouteOpinions) bool { return other.Route == o.Route })
+		at := slices.IndexFunc(report.Opinions, func(other *donav1.RouteOpinions) bool {
+			return other.Route == o.Route && other.Query == o.Query
+		})
 		if at < 0 {
 			report.Opinions = append(report.Opinions[:min(len(report.Opinions), maxRehearsalItems-1)], o)
 			return
