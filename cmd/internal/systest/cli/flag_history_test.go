@@ -9,6 +9,8 @@ func TestFlagHistory(t *testing.T) {
 	s.startMTLSHost()
 	s.sh(`seq -f '%%036g' 100000 > ids.txt; seq -f '%%036g' 2 100001 > more.txt
 		printf 'service: web\nflags:\n  dark: {type: string, default: x}\n' > web.yaml`)
+	// On a busy machine, writing the longest list can exceed the default timeout.
+	const patientCLI = `dona() { command dona --timeout 2m "$@"; }; `
 	for _, step := range []struct {
 		code          int
 		command, want string
@@ -48,6 +50,6 @@ func TestFlagHistory(t *testing.T) {
 		{0, "service delete web", "deleted"},
 		{1, "segment history web beta", "has no segment"},
 	} {
-		s.mustPrint(step.code, step.want, "dona "+step.command)
+		s.mustPrint(step.code, step.want, patientCLI+"dona "+step.command)
 	}
 }
