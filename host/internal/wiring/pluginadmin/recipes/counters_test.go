@@ -19,14 +19,18 @@ import (
 // These tests run the manual's queries of counters in rollouts with a step of 30 s.
 
 // counters has an exporter for each canary. They have run for a while when the step begins.
-type counters struct{ began atomic.Pointer[time.Time] }
+type counters struct {
+	began  atomic.Pointer[time.Time]
+	pushed bool // a restarted exporter then reports 0 errors, as the manual requires
+}
 
 func (c *counters) samples() string {
 	age := time.Since(*cmp.Or(c.began.Load(), new(time.Now()))).Seconds()
 	var text strings.Builder
 	requests := func(variant string, all, failed float64) {
 		fmt.Fprintf(&text, "http_requests_total{variant=%q,code=\"200\"} %d\n", variant, int(all)-int(failed))
-		if failed >= 1 { // client libraries create a series on first use
+		startsAtZero := c.pushed && variant == "restarted"
+		if failed >= 1 || startsAtZero { // client libraries create a series on first use
 			fmt.Fprintf(&text, "http_requests_total{variant=%q,code=\"500\"} %d\n", variant, int(failed))
 		}
 	}
@@ -105,7 +109,7 @@ func TestCountersInPrometheus(t *testing.T) {
 // Pushed series are never marked as stale.
 func TestCountersInVictoriaMetrics(t *testing.T) {
 	t.Parallel()
-	var app counters
+	app := counters{pushed: true}
 	server := startVictoriaMetrics(t)
 	push(t, server+"/api/v1/import/prometheus", app.samples)
 	rollOutCounters(t, server, &app, 15)
