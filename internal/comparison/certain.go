@@ -122,9 +122,9 @@ func rejectionConcern(f *donav1.FailedRoute) Concern {
 	own := ownFailures(f)
 	mayBeBlocked := f.GetCode() == "403" && f.GetClients() == 1
 	neverOnStable := f.GetStableFailures() == 0 && f.GetStableSuccesses() >= provingFailures
-	// Unlike 401, 409 or 422, status 400 does not say that the user has entered something wrong.
+	// Some applications return 400 for an invalid form, so one client proves nothing.
 	malformedWrite := f.GetCode() == "400" && isWrite(classify.Method(f.GetRoute()))
-	newlyMalformed := malformedWrite && neverOnStable && f.GetRegressedClients() > 0
+	newlyMalformed := malformedWrite && neverOnStable && f.GetRegressedClients() > 1
 	switch {
 	case own < provingFailures:
 		return NoConcern

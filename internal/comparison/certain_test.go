@@ -43,8 +43,9 @@ func TestRoutesThatOnlyFail(t *testing.T) {
 		"a forgotten password":          {"a:v1:200 b:v1:200 b:v2:401 " + times(20, "a:v2:401"), Possible},
 		"an invalid form":               {times(5, "a:v1:200") + times(20, "a:v2:422"), Possible},
 		"five bad requests":             {times(5, "a:v1:200") + times(5, "a:v2:400"), Possible},
-		"six bad requests":              {times(5, "a:v1:200") + times(6, "a:v2:400"), Proven},
-		"stable has bad requests too":   {"b:v1:400 " + times(5, "a:v1:200") + times(9, "a:v2:400"), Possible},
+		"an invalid form with 400":      {times(5, "a:v1:200") + times(20, "a:v2:400"), Possible},
+		"six bad requests of two users": {times(3, "a:v1:200 b:v1:200") + times(5, "a:v2:400") + "b:v2:400", Proven},
+		"stable has bad requests too":   {"c:v1:400 " + times(3, "a:v1:200 b:v1:200") + times(9, "a:v2:400") + "b:v2:400", Possible},
 		"bad requests of a new client":  {times(5, "b:v1:200") + times(9, "a:v2:400"), Possible},
 		"a broken login, despite a bot": {"a:v1:200 b:v1:200 " + times(50, "c:v1:401") + times(3, "a:v2:401 b:v2:401"), Proven},
 	} {
