@@ -190,7 +190,7 @@ APPS_TEST = DONA_TEST_APPS=1 $(GO) -C cmd/internal/systest/apps test -v -count=1
 test-apps: ## release real applications, with and without mistakes; accepts TESTS and RUN; requires Linux and micromamba
 	@.ci/install chromium-headless-shell git ip nginx node npm unshare
 	$(APPS_TEST) -run '^TestInstall$$/$(value RUN)'
-	$(APPS_TEST) -run '^Test($(or $(TESTS),Releases|Explore|TwoTabs))$$/$(value RUN)' -exec "'$(CURDIR)/cmd/internal/systest/apps/testdata/isolate'"
+	$(APPS_TEST) -run '^Test($(or $(TESTS),Releases|Explore|TwoTabs|Bake))$$/$(value RUN)' -exec "'$(CURDIR)/cmd/internal/systest/apps/testdata/isolate'"
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \

@@ -19,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -154,6 +155,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"release_id", checkRelease(b)},
 		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 		{"explore", explore.CheckMode(b.Explore)},
+		{"bake_seconds", comparison.CheckBake(time.Duration(b.GetBakeSeconds()) * time.Second)},
 	} {
 		if err := refusal.Check(c.field, c.err); err != nil {
 			return err

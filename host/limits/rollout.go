@@ -157,6 +157,9 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "retire the replaced variant this long after the promotion (default never)",
 		Description: "Retire the replaced variant this long after the promotion. Default: 10m with auto, otherwise never.",
 	}, {
+		Field: "bake_seconds", Key: "bake", Value: &r.BakeSeconds, Unit: time.Second, Max: comparison.MaxBake.Seconds(),
+		Description: "Promote a quiet site after its rehearsal, and keep the replaced variant as a fallback until visitors have used its successor, for at most this long. Implies rehearse and gate: compare. 0 turns it off. Default: the value that dona run last gave, or 0.",
+	}, {
 		Field: "reshuffle", Key: "reshuffle", Flag: "reshuffle", Value: &r.Reshuffle,
 		Usage:       "choose a different cohort of users for this rollout",
 		Description: "Choose a different cohort of users for each rollout. Default: true.",

@@ -34,13 +34,16 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		if err := c.mustExist(tx, service); err != nil {
 			return err
 		}
-		if op, ok := opOf(req.GetAction()); ok {
+		switch op, isOp := opOf(req.GetAction()); {
+		case isOp && op == RollBack:
+			after, event, err = c.rollBack(tx, actor, req)
+		case isOp:
 			after, event, err = c.operate(tx, actor, service, op, req.GetReason())
-		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO {
+		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
 			after, event, err = c.rollBackTo(tx, actor, req)
-		} else if req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE {
+		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE:
 			err = c.accept(tx, actor, req)
-		} else {
+		default:
 			err = c.allowAgain(tx, actor, service, req.GetVariant(), liftReason(req.GetReason()))
 		}
 		if err != nil {

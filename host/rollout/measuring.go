@@ -59,7 +59,7 @@ func (c *Controller) AllIdle() bool {
 
 // ReportKeys lists the records that Report reads for these variants, for prefetching.
 func (c *Controller) ReportKeys(service string, variants []string) []string {
-	keys := []string{rollouts.Key(service)}
+	keys := []string{rollouts.Key(service), calls.BakeKey(service)}
 	for _, variant := range variants {
 		keys = append(keys, calls.WindowKey(service, variant))
 	}

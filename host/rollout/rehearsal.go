@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -38,6 +39,9 @@ func checkRehearsal(req *donav1.StartRolloutRequest) error {
 	}
 	if err := refusal.Check("explore_login", explore.CheckLogin(req)); err != nil {
 		return err
+	}
+	if missing := bakes.Obstacle(req); missing != "" && req.GetBakeSeconds() > 0 {
+		return refusal.Field("bake_seconds", "requires %s", missing)
 	}
 	hasCheck := slices.ContainsFunc(req.GetAnalysis(), rehearsal.IsCheck)
 	nameTaken := slices.ContainsFunc(req.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.GetName() == rehearsal.CheckName })

@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -26,19 +27,43 @@ func (c *Controller) rollBackTo(tx store.Tx, actor string, req *donav1.ControlRo
 			return nil, None, err
 		}
 	}
-	p := &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: &donav1.StartRolloutRequest{
-		Service: service, CanaryVariant: plan.From, StableVariant: to, Steps: []uint32{100}, StepSeconds: limits.MinStepSeconds,
-		MinCapacityPercent: plan.MinCapacityPercent,
-	}}
-	if _, err := p.begin(tx, actor, nil); err != nil {
-		return nil, None, err
-	}
-	s, err := c.scene(tx, service)
+	s, err := c.asPromoted(tx, actor, service, to, plan)
 	if err != nil {
 		return nil, None, err
 	}
-	s.state.Phase, s.evidence.Op, s.evidence.OpReason = Promoted, RollBack, reason
+	s.evidence.Op, s.evidence.OpReason = RollBack, reason
 	d := Step(s.state, s.evidence, s.now)
 	after, err := c.commit(tx, service, s, d, actor)
 	return after, d.Event, err
+}
+
+// asPromoted records a rollout from an earlier variant to the one that serves, and returns it as if
+// it had been promoted.
+func (c *Controller) asPromoted(tx store.Tx, actor, service, earlier string, plan variants.Return) (*scene, error) {
+	p := &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: &donav1.StartRolloutRequest{
+		Service: service, CanaryVariant: plan.From, StableVariant: earlier, Steps: []uint32{100}, StepSeconds: limits.MinStepSeconds,
+		MinCapacityPercent: plan.MinCapacityPercent,
+	}}
+	if _, err := p.begin(tx, actor, nil); err != nil {
+		return nil, err
+	}
+	s, err := c.scene(tx, service)
+	if err != nil {
+		return nil, err
+	}
+	s.state.Phase = Promoted
+	return s, nil
+}
+
+// rollBack undoes the latest rollout. If a bake has kept an earlier variant in place of the replaced
+// one, the traffic returns to that.
+func (c *Controller) rollBack(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) (*statev1.Rollout, Event, error) {
+	fallback, err := c.variants.FallbackForRollback(tx, req.GetService())
+	switch {
+	case err != nil:
+		return nil, None, err
+	case fallback == "":
+		return c.operate(tx, actor, req.GetService(), RollBack, req.GetReason())
+	}
+	return c.rollBackTo(tx, actor, &donav1.ControlRolloutRequest{Service: req.GetService(), Variant: fallback, Reason: req.GetReason()})
 }

@@ -82,6 +82,9 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if err := describeAccepted(tx, r, st); err != nil {
 		return nil, err
 	}
+	if st.Bake, err = c.variants.BakeStatus(tx, service, r); err != nil {
+		return nil, err
+	}
 	unreported := st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0
 	evaluating := s.inStep() && s.deferred == 0
 	if st.Alarm != "" && evaluating && unreported {

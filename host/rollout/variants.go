@@ -116,3 +116,28 @@ func (a actions) UndoPromotion(tx store.Tx, service, reason string, durability s
 	d.withdraw(RolledBack, s.evidence, "breach", reason)
 	return a.commit(tx, service, s, d, "host:"+a.o.HostID)
 }
+
+func (a actions) RollBackTo(tx store.Tx, service, variant, reason, difference string) (*statev1.Rollout, error) {
+	actor := "host:" + a.o.HostID
+	plan, err := a.variants.PlanReturn(tx, service, variant)
+	if err == nil && plan.Supersede {
+		err = a.Supersede(tx, actor, service, "its stable variant "+plan.From+" was rolled back")
+	}
+	if err != nil || plan.Done {
+		return nil, err
+	}
+	var s *scene
+	if plan.UndoLatest {
+		s, err = a.scene(tx, service)
+	} else {
+		s, err = a.asPromoted(tx, actor, service, variant, plan)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.record.BreachDifferences = []string{difference}
+	s.record.AllDifferences = s.record.BreachDifferences
+	d := Decision{Next: s.state}
+	d.withdraw(RolledBack, s.evidence, "breach", reason)
+	return a.commit(tx, service, s, d, actor)
+}

@@ -101,7 +101,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service)}
+	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service)}
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
@@ -162,7 +162,7 @@ func messages[M proto.Message](items []*item[M]) []M {
 
 func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config := s.Config
-	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service)); err != nil {
+	if _, err := tx.GetMany(weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service)); err != nil {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead
@@ -170,7 +170,7 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err
 	}
 	config.CookieKey, s.large = head.CookieKey, isLarge(int(head.Endpoints), int(head.EncodedBytes))
-	weights, _, err := p.Weights(tx, service)
+	weights, bake, err := p.routedWeights(tx, service)
 	if err != nil {
 		return err
 	}
@@ -179,6 +179,9 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	config.Rehearsal, err = rehearsalSettings(tx, service, weights.Weights)
 	if err != nil {
 		return err
+	}
+	if config.Rehearsal != nil {
+		config.Rehearsal.Bake = bake
 	}
 	policy, err := p.Policy(tx, service)
 	if err != nil {

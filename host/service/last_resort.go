@@ -49,7 +49,7 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	if err := p.omitOldQuarantines(tx, s, state.Silent); err != nil {
 		return err
 	}
-	configured, _, err := p.Weights(tx, c.Service) // a copy, which failOver does not change
+	configured, _, err := p.routedWeights(tx, c.Service) // a copy, which failOver does not change
 	if err != nil {
 		return err
 	}

@@ -91,6 +91,9 @@ func (p *Plane) defaultToRehearsal(tx store.Tx, lease *statev1.Lease, beat *dona
 		if err := pages.SetExplore(tx, lease.Scope, beat.Explore); err != nil {
 			return err
 		}
+		if err := p.registerBake(tx, lease.Scope, &template, beat); err != nil {
+			return err
+		}
 	}
 	return pages.SetSite(tx, lease.Scope, beat.RehearseUrl)
 }

@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -78,7 +80,7 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 // sameRouting reports whether two histories give a snapshot the same last resort and split.
 func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
-	return slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
+	return slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies) && bakes.SameRouting(a.Bake, b.Bake)
 }
 
 // PendingVariants lists the services with a variant that awaits its rollout or retirement.
@@ -148,7 +150,7 @@ func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.Sta
 		if v.Image != "" && slices.ContainsFunc(s.Config.Weights, func(w *donav1.VariantWeight) bool { return w.Variant == v.Variant }) {
 			reply.VariantImages[v.Variant] = v.Image
 		}
-		if v.Blocker == "" {
+		if v.Blocker == "" || v.Blocker == lifecycle.AwaitsVisitors {
 			continue
 		}
 		action := "rollout"
@@ -162,7 +164,9 @@ func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.Sta
 			reply.StartingEndpoints = append(reply.StartingEndpoints, e.message)
 		}
 	}
+	warnings, bakeErr := bakeWarnings(tx, s.Config.Service, history)
+	reply.Warnings = append(reply.Warnings, warnings...)
 	var err error
 	reply.DormantVariants, err = p.dormantVariants(tx, s)
-	return cmp.Or(historyErr, err)
+	return cmp.Or(historyErr, bakeErr, err)
 }

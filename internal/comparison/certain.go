@@ -38,7 +38,6 @@ func certainFault(c *donav1.Comparison) (worst finding) {
 
 func failedRouteConcern(c *donav1.Comparison, f *donav1.FailedRoute) Concern {
 	symptom := classify.ParseSymptom(f.GetSymptom())
-	lostWrite := isWrite(classify.Method(f.GetRoute())) && (symptom == classify.NotFound || f.GetCode() == "405")
 	switch {
 	case symptom == classify.None: // from a newer host
 		return NoConcern
@@ -46,10 +45,17 @@ func failedRouteConcern(c *donav1.Comparison, f *donav1.FailedRoute) Concern {
 		return serverErrorConcern(c, f)
 	case f.GetRedirect() == 0 && strings.HasPrefix(f.GetCode(), "3"): // an older caller does not report where it leads
 		return NoConcern
-	case lostWrite, f.GetRedirect() == classify.ToItself, f.GetRedirect() == classify.ToLocalhost:
+	case isLostRoute(f):
 		return max(lostRouteConcern(f), rejectionConcern(f))
 	}
 	return rejectionConcern(f)
+}
+
+// isLostRoute reports whether a write has no handler, or a redirect leads nowhere.
+func isLostRoute(f *donav1.FailedRoute) bool {
+	noHandler := f.GetSymptom() == classify.NotFound.String() || f.GetCode() == "405"
+	deadEnd := f.GetRedirect() == classify.ToItself || f.GetRedirect() == classify.ToLocalhost
+	return deadEnd || noHandler && isWrite(classify.Method(f.GetRoute()))
 }
 
 // ownFailures are those that nothing but the canary explains.
@@ -175,9 +181,14 @@ func (f finding) describeFailedRoute(c *donav1.Comparison, canaryName, stableNam
 	if f.failed.GetRedirect() == classify.ToLocalhost {
 		text += "; the redirect leads to localhost"
 	}
-	if strings.Contains(basis.GetRoute(), "#") {
-		last := time.UnixMilli(f.failed.GetLastUnixMs()).UTC().Format(time.TimeOnly)
-		text += fmt.Sprintf("; the hash stands for a query or a rarely used path, which your access log shows just before %s UTC", last)
+	return text + explainHash(basis.GetRoute(), f.failed.GetLastUnixMs()), basis
+}
+
+// explainHash tells the reader how to find a page whose name is private. It is empty for other names.
+func explainHash(page string, lastUnixMS int64) string {
+	if !strings.Contains(page, "#") {
+		return ""
 	}
-	return text, basis
+	last := time.UnixMilli(lastUnixMS).UTC().Format(time.TimeOnly)
+	return fmt.Sprintf("; the hash stands for a query or a rarely used path, which your access log shows just before %s UTC", last)
 }

@@ -30,8 +30,8 @@ func difference(s classify.Symptom, route string) string {
 	return s.String() + ":" + route
 }
 
-// Migration is a difference without a symptom. Accepting it turns off the standby trial for a
-// release, because the previous version does not suit the migrated data.
+// Migration is a difference without a symptom. Accepting it turns off the standby trial and the
+// fallback of a release, because the previous version does not suit the migrated data.
 const Migration = "migration"
 
 // Only a rehearsal finds these differences.

@@ -45,7 +45,8 @@ func (e *RequestError) Unwrap() error { return e.Err }
 //  2. stayWithPage moves the request of an open page to that page's variant.
 //  3. avoidCanary moves a monitor's request, or tryStandby moves a share of the reads.
 //  4. tryEndpoints sends it, with failover.
-//  5. secondOpinion sends stable a copy if the canary's response has a symptom.
+//  5. secondOpinion sends stable a copy if the canary's response has a symptom, and
+//     fallbackOpinion sends one to the fallback of a bake if a server error remains.
 //  6. findResource repeats it on the visitor's other variants if the resource is missing.
 //  7. updateCookie records the variant and the endpoint.
 //

@@ -61,14 +61,22 @@ func (a *attempt) recordHistory() {
 	history.Add(byClient, success)
 }
 
-// describeHistory tells the hosts how a page of the canary has done on stable.
+// describeHistory tells the hosts how a page of the canary has done on stable, or that of a baking
+// variant on its fallback.
 func (a *attempt) describeHistory(s *report.Sample) {
 	service := a.hop.service
 	settings := service.ingress.Load().rehearsal
-	if a.hop.inbound == nil || a.pick.Endpoint.Variant != settings.GetCanaryVariant() {
+	var earlier string
+	switch a.pick.Endpoint.Variant {
+	case settings.GetCanaryVariant():
+		earlier = settings.GetStableVariant()
+	case settings.GetBake().GetVariant():
+		earlier = settings.GetBake().GetFallback()
+	}
+	if a.hop.inbound == nil || earlier == "" {
 		return
 	}
-	byAll, byClient := a.uses(settings.GetStableVariant())
+	byAll, byClient := a.uses(earlier)
 	history := service.history.of(a.req)
 	s.WorksOnStable = history.Works(byAll)
 	s.WorkedForClient = history.Works(byClient)

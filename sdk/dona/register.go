@@ -53,6 +53,9 @@ type OwnEndpoint struct {
 	// Explore is "none", "links" or "browser". With Rehearse, it applies to the service's rollouts
 	// unless their settings have a value.
 	Explore string
+
+	// BakeSeconds is the bake setting, and applies as Explore does. 0 turns it off, and nil keeps it.
+	BakeSeconds *uint32
 }
 
 func (e *OwnEndpoint) check() error {
@@ -482,5 +485,5 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
-		Explore: e.Explore}
+		Explore: e.Explore, BakeSeconds: e.BakeSeconds}
 }

@@ -37,7 +37,7 @@ type rehearsalState struct {
 }
 
 // sendObserved is send for an ingress. If the service rehearses, it learns from a sample of the
-// safe requests, and gets a second opinion on the canary's symptoms.
+// safe requests, and gets a second opinion on the symptoms of a canary or a baking variant.
 func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Response, error) {
 	resp, err := h.send(base, req)
 	if err != nil {
@@ -60,12 +60,13 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 	}
 	switch {
 	case !isRepeatable(req, settings.Exclude):
+		return resp, nil
 	case onCanary:
 		resp = h.secondOpinion(base, req, resp, settings)
 	case resp.StatusCode < http.StatusInternalServerError: // an outage says nothing about a page
 		h.learn(req, resp)
 	}
-	return resp, nil
+	return h.fallbackOpinion(base, req, resp, settings), nil
 }
 
 // isRepeatable reports whether Dodona may send a GET or HEAD request of its own to the same URL.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -51,20 +52,61 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	case !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
 		return resp
 	}
-	pick, found := h.pickVariant(req.Context(), false, func(variant string) bool { return variant == settings.StableVariant })
-	if !found {
+	resp, pair := h.ask(base, req, resp, settings.StableVariant, replace)
+	if pair != nil {
+		report(pair)
+	}
+	return resp
+}
+
+// fallbackOpinion sends a repeatable request that got a server error to the fallback of a bake. It
+// returns the visitor's response.
+func (h *hop) fallbackOpinion(base http.RoundTripper, req *http.Request, resp *http.Response, settings *donav1.RehearsalSettings) *http.Response {
+	s, bake, variant := h.service, settings.Bake, h.endpoint.Variant
+	if bake == nil || variant == bake.Fallback || classify.Status(resp.StatusCode) != classify.Failure {
 		return resp
 	}
+	route := classify.Route(req.Method, req.URL.Path)
+	difference := classify.Failure.String() + ":" + classify.ExactPage(route, classify.Query(req.URL.RawQuery))
+	inMaintenance := resp.StatusCode == http.StatusServiceUnavailable && resp.Header.Get("Retry-After") != ""
+	switch {
+	case inMaintenance, slices.Contains(bake.SuccessStatuses, uint32(resp.StatusCode)):
+		return resp
+	case classify.Covers(bake.Accepted, difference), classify.Covers(settings.Accepted, difference):
+		return resp
+	case !s.rehearsal.copyLimit.Allow():
+		return resp
+	}
+	resp, pair := h.ask(base, req, resp, bake.Fallback, true)
+	if pair == nil || variant != bake.Variant {
+		return resp
+	}
+	pair.Route = route
+	if !s.rehearsal.routes.Works(route) && req.URL.Path != "/" { // a single client may know the path
+		pair.Route = classify.PrivateRoute(classify.Method(route), classify.Hash(route))
+	}
+	s.client.reporter.FallbackOpinion(s.name, bake.Variant, pair)
+	return resp
+}
+
+// ask sends a copy of a request to another variant. It returns the visitor's response, and the pair
+// without its route. The pair is nil if there was nothing to compare.
+func (h *hop) ask(base http.RoundTripper, req *http.Request, resp *http.Response, variant string, replace bool) (_ *http.Response, pair *donav1.RouteOpinions) {
+	pick, found := h.pickVariant(req.Context(), false, func(name string) bool { return name == variant })
+	if !found {
+		return resp, nil
+	}
 	h.purpose = purpose.Opinion
+	query := max(classify.Query(req.URL.RawQuery), classify.NoQuery)
 	other, err := h.sendCopy(base, req, pick)
 	switch {
 	case req.Context().Err() != nil: // the visitor has left
 	case err != nil, classify.Status(other.StatusCode) == classify.Failure:
-		report(&donav1.RouteOpinions{Query: query, Agreed: 1, StableFailed: 1})
+		pair = &donav1.RouteOpinions{Query: query, Agreed: 1, StableFailed: 1}
 	case !succeeded(other):
-		report(&donav1.RouteOpinions{Query: query, Agreed: 1})
+		pair = &donav1.RouteOpinions{Query: query, Agreed: 1}
 	default:
-		report(&donav1.RouteOpinions{Query: query, Differed: 1, Code: strconv.Itoa(resp.StatusCode)})
+		pair = &donav1.RouteOpinions{Query: query, Differed: 1, Code: strconv.Itoa(resp.StatusCode)}
 		if replace {
 			resp, other = other, resp
 			h.endpoint = pick.Endpoint
@@ -73,7 +115,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	if other != nil {
 		closeBody(other.Body)
 	}
-	return resp
+	return resp, pair
 }
 
 // sendCopy makes one attempt while the canary's response is still open, so it has its own context.

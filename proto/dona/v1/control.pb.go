@@ -647,7 +647,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type AnalysisQuery_When int32
@@ -696,7 +696,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -773,7 +773,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
 }
 
 type RolloutStatus_State int32
@@ -840,7 +840,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -892,7 +892,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 type Deployment_State int32
@@ -950,7 +950,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type EndpointHealth_State int32
@@ -1002,7 +1002,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
 }
 
 type Empty struct {
@@ -1076,7 +1076,9 @@ type EndpointHeartbeat struct {
 	// With rehearse: the site's public URL. A rehearsal requests it, and the listed paths from its host.
 	RehearseUrl string `protobuf:"bytes,20,opt,name=rehearse_url,json=rehearseUrl,proto3" json:"rehearse_url,omitempty"`
 	// With rehearse: the service's StartRolloutRequest.explore, unless its settings have one.
-	Explore       string `protobuf:"bytes,21,opt,name=explore,proto3" json:"explore,omitempty"`
+	Explore string `protobuf:"bytes,21,opt,name=explore,proto3" json:"explore,omitempty"`
+	// With rehearse: the service's StartRolloutRequest.bake_seconds, unless its settings have one.
+	BakeSeconds   *uint32 `protobuf:"varint,22,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1256,6 +1258,13 @@ func (x *EndpointHeartbeat) GetExplore() string {
 		return x.Explore
 	}
 	return ""
+}
+
+func (x *EndpointHeartbeat) GetBakeSeconds() uint32 {
+	if x != nil && x.BakeSeconds != nil {
+		return *x.BakeSeconds
+	}
+	return 0
 }
 
 type GetDrainStatusRequest struct {
@@ -3267,9 +3276,10 @@ type RehearsalSettings struct {
 	Exclude []string               `protobuf:"bytes,1,rep,name=exclude,proto3" json:"exclude,omitempty"` // path prefixes that are never reported or repeated
 	// Set during a rollout with the compare gate: if the canary's response to a safe request has a
 	// symptom, send the request once to stable.
-	CanaryVariant string   `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
-	StableVariant string   `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
-	Accepted      []string `protobuf:"bytes,4,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not repeated, as SYMPTOM or SYMPTOM:ROUTE
+	CanaryVariant string        `protobuf:"bytes,2,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`
+	StableVariant string        `protobuf:"bytes,3,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"`
+	Accepted      []string      `protobuf:"bytes,4,rep,name=accepted,proto3" json:"accepted,omitempty"` // differences that are not repeated, as SYMPTOM or SYMPTOM:ROUTE
+	Bake          *BakeSettings `protobuf:"bytes,5,opt,name=bake,proto3" json:"bake,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3332,21 +3342,99 @@ func (x *RehearsalSettings) GetAccepted() []string {
 	return nil
 }
 
+func (x *RehearsalSettings) GetBake() *BakeSettings {
+	if x != nil {
+		return x.Bake
+	}
+	return nil
+}
+
+// While a promoted variant bakes, a safe request that gets a server error is sent once to its fallback.
+type BakeSettings struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Variant         string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Fallback        string                 `protobuf:"bytes,2,opt,name=fallback,proto3" json:"fallback,omitempty"`
+	Accepted        []string               `protobuf:"bytes,3,rep,name=accepted,proto3" json:"accepted,omitempty"`                                              // as in RehearsalSettings
+	SuccessStatuses []uint32               `protobuf:"varint,4,rep,packed,name=success_statuses,json=successStatuses,proto3" json:"success_statuses,omitempty"` // HTTP statuses that are not repeated
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *BakeSettings) Reset() {
+	*x = BakeSettings{}
+	mi := &file_dona_v1_control_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BakeSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BakeSettings) ProtoMessage() {}
+
+func (x *BakeSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
+func (*BakeSettings) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *BakeSettings) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *BakeSettings) GetFallback() string {
+	if x != nil {
+		return x.Fallback
+	}
+	return ""
+}
+
+func (x *BakeSettings) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
+}
+
+func (x *BakeSettings) GetSuccessStatuses() []uint32 {
+	if x != nil {
+		return x.SuccessStatuses
+	}
+	return nil
+}
+
 // What a proxy has seen of a service with RehearsalSettings. An invalid item is ignored.
 type RehearsalReport struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Pages         []*Page                `protobuf:"bytes,2,rep,name=pages,proto3" json:"pages,omitempty"`                                       // at most 64
-	Opinions      []*RouteOpinions       `protobuf:"bytes,3,rep,name=opinions,proto3" json:"opinions,omitempty"`                                 // at most 64
-	CanaryVariant string                 `protobuf:"bytes,4,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`  // of the opinions
-	ConfigVersion uint64                 `protobuf:"varint,5,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"` // of the oldest opinion
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Service          string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Pages            []*Page                `protobuf:"bytes,2,rep,name=pages,proto3" json:"pages,omitempty"`                                               // at most 64
+	Opinions         []*RouteOpinions       `protobuf:"bytes,3,rep,name=opinions,proto3" json:"opinions,omitempty"`                                         // at most 64
+	CanaryVariant    string                 `protobuf:"bytes,4,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`          // of the opinions
+	ConfigVersion    uint64                 `protobuf:"varint,5,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`         // of the oldest opinion
+	FallbackOpinions []*RouteOpinions       `protobuf:"bytes,6,rep,name=fallback_opinions,json=fallbackOpinions,proto3" json:"fallback_opinions,omitempty"` // for BakeSettings; at most 64, without normal responses
+	BakingVariant    string                 `protobuf:"bytes,7,opt,name=baking_variant,json=bakingVariant,proto3" json:"baking_variant,omitempty"`          // of fallback_opinions
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3358,7 +3446,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3371,7 +3459,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -3409,6 +3497,20 @@ func (x *RehearsalReport) GetConfigVersion() uint64 {
 	return 0
 }
 
+func (x *RehearsalReport) GetFallbackOpinions() []*RouteOpinions {
+	if x != nil {
+		return x.FallbackOpinions
+	}
+	return nil
+}
+
+func (x *RehearsalReport) GetBakingVariant() string {
+	if x != nil {
+		return x.BakingVariant
+	}
+	return ""
+}
+
 // A URL that a rehearsal requests with GET.
 type Page struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3426,7 +3528,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3438,7 +3540,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3451,7 +3553,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Page) GetUrl() string {
@@ -3512,7 +3614,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3626,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3639,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -3602,7 +3704,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +3716,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3729,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -3670,7 +3772,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3682,7 +3784,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3695,7 +3797,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -3731,7 +3833,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +3845,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +3858,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FlagUse) GetService() string {
@@ -3793,7 +3895,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3805,7 +3907,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3818,7 +3920,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -3883,7 +3985,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3895,7 +3997,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3908,7 +4010,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -4047,7 +4149,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4059,7 +4161,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4072,7 +4174,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -4150,7 +4252,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4264,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4277,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -4260,7 +4362,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4374,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4387,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -4334,7 +4436,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4346,7 +4448,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4359,7 +4461,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -4449,15 +4551,19 @@ type StartRolloutRequest struct {
 	Accept []string `protobuf:"bytes,35,rep,name=accept,proto3" json:"accept,omitempty"`
 	// With rehearse: "links" also compares the pages that stable links to, and "browser" also opens
 	// them in Chromium. "none" does neither. Empty = the template's value, or else the endpoints'.
-	Explore       string        `protobuf:"bytes,36,opt,name=explore,proto3" json:"explore,omitempty"`
-	ExploreLogin  *ExploreLogin `protobuf:"bytes,37,opt,name=explore_login,json=exploreLogin,proto3" json:"explore_login,omitempty"` // with rehearse
+	Explore      string        `protobuf:"bytes,36,opt,name=explore,proto3" json:"explore,omitempty"`
+	ExploreLogin *ExploreLogin `protobuf:"bytes,37,opt,name=explore_login,json=exploreLogin,proto3" json:"explore_login,omitempty"` // with rehearse
+	// The longest time for which the replaced variant stays as a fallback, until visitors have used
+	// its successor. It requires rehearse, the compare gate, and auto or standby_seconds. 0 = off.
+	// Absent in a template = the endpoints' value.
+	BakeSeconds   *uint32 `protobuf:"varint,38,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4469,7 +4575,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4482,7 +4588,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -4744,6 +4850,13 @@ func (x *StartRolloutRequest) GetExploreLogin() *ExploreLogin {
 	return nil
 }
 
+func (x *StartRolloutRequest) GetBakeSeconds() uint32 {
+	if x != nil && x.BakeSeconds != nil {
+		return *x.BakeSeconds
+	}
+	return 0
+}
+
 // A test account for the rehearsal: either page and user, or header. The password, or the value of
 // the header, is the secret of the plugin dona-rehearsal that has the service's name.
 type ExploreLogin struct {
@@ -4757,7 +4870,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4769,7 +4882,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4782,7 +4895,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -4817,7 +4930,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4942,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4842,7 +4955,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -4893,7 +5006,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +5018,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +5031,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -5053,7 +5166,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5065,7 +5178,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5078,7 +5191,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -5149,13 +5262,14 @@ type RolloutStatus struct {
 	Differences        []string               `protobuf:"bytes,29,rep,name=differences,proto3" json:"differences,omitempty"`                                            // every difference that was found and is not accepted yet
 	Accepted           []string               `protobuf:"bytes,30,rep,name=accepted,proto3" json:"accepted,omitempty"`                                                  // by the accept list, by ACCEPT_DIFFERENCE or by inheritance
 	Inherited          []string               `protobuf:"bytes,31,rep,name=inherited,proto3" json:"inherited,omitempty"`                                                // the part of accepted that comes from superseded variants
+	Bake               *BakeStatus            `protobuf:"bytes,32,opt,name=bake,proto3" json:"bake,omitempty"`                                                          // set while the variant that serves has a fallback because of bake_seconds
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5281,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5294,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -5400,6 +5514,90 @@ func (x *RolloutStatus) GetInherited() []string {
 	return nil
 }
 
+func (x *RolloutStatus) GetBake() *BakeStatus {
+	if x != nil {
+		return x.Bake
+	}
+	return nil
+}
+
+// A promoted variant that is still protected by an earlier one.
+type BakeStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Fallback      string                 `protobuf:"bytes,2,opt,name=fallback,proto3" json:"fallback,omitempty"`
+	Unproven      string                 `protobuf:"bytes,3,opt,name=unproven,proto3" json:"unproven,omitempty"`                              // what the fallback waits for; empty = only its standby time
+	DeadlineUnix  int64                  `protobuf:"varint,4,opt,name=deadline_unix,json=deadlineUnix,proto3" json:"deadline_unix,omitempty"` // when that wait ends at the latest
+	Summary       string                 `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`                                // all of this in one human-readable line
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BakeStatus) Reset() {
+	*x = BakeStatus{}
+	mi := &file_dona_v1_control_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BakeStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BakeStatus) ProtoMessage() {}
+
+func (x *BakeStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
+func (*BakeStatus) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *BakeStatus) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *BakeStatus) GetFallback() string {
+	if x != nil {
+		return x.Fallback
+	}
+	return ""
+}
+
+func (x *BakeStatus) GetUnproven() string {
+	if x != nil {
+		return x.Unproven
+	}
+	return ""
+}
+
+func (x *BakeStatus) GetDeadlineUnix() int64 {
+	if x != nil {
+		return x.DeadlineUnix
+	}
+	return 0
+}
+
+func (x *BakeStatus) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
 type AnalysisResult struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -5420,7 +5618,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +5630,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +5643,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -5549,7 +5747,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5561,7 +5759,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5574,7 +5772,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -5653,7 +5851,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5665,7 +5863,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5678,7 +5876,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -5731,7 +5929,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5743,7 +5941,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5756,7 +5954,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Artifact) GetService() string {
@@ -5820,7 +6018,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5832,7 +6030,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5845,7 +6043,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -5891,7 +6089,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5903,7 +6101,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5916,7 +6114,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Release) GetService() string {
@@ -5988,7 +6186,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6198,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6211,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -6089,7 +6287,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6101,7 +6299,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6114,7 +6312,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Deployment) GetId() string {
@@ -6193,7 +6391,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6205,7 +6403,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6218,7 +6416,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -6268,7 +6466,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6280,7 +6478,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6293,7 +6491,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -6346,7 +6544,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6358,7 +6556,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6371,7 +6569,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -6474,7 +6672,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6486,7 +6684,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6499,7 +6697,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -6536,7 +6734,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6548,7 +6746,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6561,7 +6759,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -6706,7 +6904,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +6916,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +6929,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -6798,7 +6996,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6810,7 +7008,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6823,7 +7021,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -6883,7 +7081,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6895,7 +7093,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6908,7 +7106,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -6972,7 +7170,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6984,7 +7182,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6997,7 +7195,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -7040,7 +7238,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7052,7 +7250,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7065,7 +7263,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -7107,7 +7305,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7119,7 +7317,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7132,7 +7330,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -7223,7 +7421,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7235,7 +7433,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7248,7 +7446,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -7334,7 +7532,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7346,7 +7544,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7359,7 +7557,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -7410,7 +7608,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7620,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7633,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -7485,7 +7683,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7497,7 +7695,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7510,7 +7708,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Ingress) GetService() string {
@@ -7551,7 +7749,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7563,7 +7761,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7576,7 +7774,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -7602,7 +7800,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7614,7 +7812,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7627,7 +7825,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -7648,7 +7846,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7660,7 +7858,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7673,7 +7871,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SharedService) GetService() string {
@@ -7706,7 +7904,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +7916,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7731,7 +7929,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -7750,7 +7948,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7762,7 +7960,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7775,7 +7973,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -7794,7 +7992,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +8004,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7819,7 +8017,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -7838,7 +8036,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7850,7 +8048,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7863,7 +8061,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -7883,7 +8081,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7895,7 +8093,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7908,7 +8106,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -7935,7 +8133,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7947,7 +8145,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7960,7 +8158,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -7987,7 +8185,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8197,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8210,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -8037,7 +8235,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8049,7 +8247,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8062,7 +8260,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 type ListServicesReply struct {
@@ -8074,7 +8272,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8086,7 +8284,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8099,7 +8297,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -8124,7 +8322,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8334,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8347,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -8214,7 +8412,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8226,7 +8424,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8239,7 +8437,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -8310,7 +8508,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8322,7 +8520,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8335,7 +8533,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -8463,7 +8661,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8475,7 +8673,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8488,7 +8686,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -8618,7 +8816,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8630,7 +8828,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8643,7 +8841,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -8687,7 +8885,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8699,7 +8897,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8712,7 +8910,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -8763,7 +8961,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8775,7 +8973,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8788,7 +8986,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -8860,7 +9058,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8872,7 +9070,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8885,7 +9083,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -8967,7 +9165,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8979,7 +9177,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8992,7 +9190,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -9140,7 +9338,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xcc\x05\n" +
+	"\x05Empty\"\x85\x06\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -9166,10 +9364,12 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vreconnected\x18\x12 \x01(\bR\vreconnected\x12\x1a\n" +
 	"\brehearse\x18\x13 \x01(\bR\brehearse\x12!\n" +
 	"\frehearse_url\x18\x14 \x01(\tR\vrehearseUrl\x12\x18\n" +
-	"\aexplore\x18\x15 \x01(\tR\aexplore\x1a9\n" +
+	"\aexplore\x18\x15 \x01(\tR\aexplore\x12&\n" +
+	"\fbake_seconds\x18\x16 \x01(\rH\x00R\vbakeSeconds\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"R\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\r_bake_seconds\"R\n" +
 	"\x15GetDrainStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -9412,18 +9612,26 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"sentUnixMs\x128\n" +
 	"\n" +
 	"rehearsals\x18\x0f \x03(\v2\x18.dona.v1.RehearsalReportR\n" +
-	"rehearsals\"\x97\x01\n" +
+	"rehearsals\"\xc2\x01\n" +
 	"\x11RehearsalSettings\x12\x18\n" +
 	"\aexclude\x18\x01 \x03(\tR\aexclude\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
 	"\x0estable_variant\x18\x03 \x01(\tR\rstableVariant\x12\x1a\n" +
-	"\baccepted\x18\x04 \x03(\tR\baccepted\"\xd2\x01\n" +
+	"\baccepted\x18\x04 \x03(\tR\baccepted\x12)\n" +
+	"\x04bake\x18\x05 \x01(\v2\x15.dona.v1.BakeSettingsR\x04bake\"\x8b\x01\n" +
+	"\fBakeSettings\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
+	"\bfallback\x18\x02 \x01(\tR\bfallback\x12\x1a\n" +
+	"\baccepted\x18\x03 \x03(\tR\baccepted\x12)\n" +
+	"\x10success_statuses\x18\x04 \x03(\rR\x0fsuccessStatuses\"\xbe\x02\n" +
 	"\x0fRehearsalReport\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12#\n" +
 	"\x05pages\x18\x02 \x03(\v2\r.dona.v1.PageR\x05pages\x122\n" +
 	"\bopinions\x18\x03 \x03(\v2\x16.dona.v1.RouteOpinionsR\bopinions\x12%\n" +
 	"\x0ecanary_variant\x18\x04 \x01(\tR\rcanaryVariant\x12%\n" +
-	"\x0econfig_version\x18\x05 \x01(\x04R\rconfigVersion\"\xa6\x01\n" +
+	"\x0econfig_version\x18\x05 \x01(\x04R\rconfigVersion\x12C\n" +
+	"\x11fallback_opinions\x18\x06 \x03(\v2\x16.dona.v1.RouteOpinionsR\x10fallbackOpinions\x12%\n" +
+	"\x0ebaking_variant\x18\a \x01(\tR\rbakingVariant\"\xa6\x01\n" +
 	"\x04Page\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1d\n" +
 	"\n" +
@@ -9526,7 +9734,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x81\f\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xba\f\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -9568,11 +9776,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10rehearse_exclude\x18\" \x03(\tR\x0frehearseExclude\x12\x16\n" +
 	"\x06accept\x18# \x03(\tR\x06accept\x12\x18\n" +
 	"\aexplore\x18$ \x01(\tR\aexplore\x12:\n" +
-	"\rexplore_login\x18% \x01(\v2\x15.dona.v1.ExploreLoginR\fexploreLoginB\x0e\n" +
+	"\rexplore_login\x18% \x01(\v2\x15.dona.v1.ExploreLoginR\fexploreLogin\x12&\n" +
+	"\fbake_seconds\x18& \x01(\rH\x04R\vbakeSeconds\x88\x01\x01B\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_secondsB\v\n" +
-	"\t_rehearse\"N\n" +
+	"\t_rehearseB\x0f\n" +
+	"\r_bake_seconds\"N\n" +
 	"\fExploreLogin\x12\x12\n" +
 	"\x04page\x18\x01 \x01(\tR\x04page\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x16\n" +
@@ -9625,7 +9835,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xa5\n" +
+	"\"\xce\n" +
 	"\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
@@ -9662,7 +9872,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bwarnings\x18\x1c \x03(\tR\bwarnings\x12 \n" +
 	"\vdifferences\x18\x1d \x03(\tR\vdifferences\x12\x1a\n" +
 	"\baccepted\x18\x1e \x03(\tR\baccepted\x12\x1c\n" +
-	"\tinherited\x18\x1f \x03(\tR\tinherited\"\xc1\x01\n" +
+	"\tinherited\x18\x1f \x03(\tR\tinherited\x12'\n" +
+	"\x04bake\x18  \x01(\v2\x13.dona.v1.BakeStatusR\x04bake\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -9672,7 +9883,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_PROMOTED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x11\n" +
 	"\rSTATE_ABORTED\x10\a\x12\x14\n" +
-	"\x10STATE_SUPERSEDED\x10\b\"\xfc\x02\n" +
+	"\x10STATE_SUPERSEDED\x10\b\"\x9d\x01\n" +
+	"\n" +
+	"BakeStatus\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
+	"\bfallback\x18\x02 \x01(\tR\bfallback\x12\x1a\n" +
+	"\bunproven\x18\x03 \x01(\tR\bunproven\x12#\n" +
+	"\rdeadline_unix\x18\x04 \x01(\x03R\fdeadlineUnix\x12\x18\n" +
+	"\asummary\x18\x05 \x01(\tR\asummary\"\xfc\x02\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -10118,7 +10336,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -10162,84 +10380,86 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*FlagInfo)(nil),                     // 39: dona.v1.FlagInfo
 	(*StatsBatch)(nil),                   // 40: dona.v1.StatsBatch
 	(*RehearsalSettings)(nil),            // 41: dona.v1.RehearsalSettings
-	(*RehearsalReport)(nil),              // 42: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 43: dona.v1.Page
-	(*RouteOpinions)(nil),                // 44: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 45: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 46: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 47: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 48: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 49: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 50: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 51: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 52: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 53: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 54: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 55: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 56: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 57: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 58: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 59: dona.v1.RolloutStatus
-	(*AnalysisResult)(nil),               // 60: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 61: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 62: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 63: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 64: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 65: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 66: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 67: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 68: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 69: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 70: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 71: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 72: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 73: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 74: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 75: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 76: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 77: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 78: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 79: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 80: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 81: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 82: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 83: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 84: dona.v1.IngressRules
-	(*SharedService)(nil),                // 85: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 86: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 87: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 88: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 89: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 90: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 91: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 92: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 93: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 94: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 95: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 96: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 97: dona.v1.Comparison
-	(*FailedRoute)(nil),                  // 98: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 99: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 100: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 101: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 102: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 103: dona.v1.CallSample
-	nil,                                  // 104: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 105: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 106: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 107: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 108: dona.v1.Release.ConfigEntry
-	nil,                                  // 109: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 110: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 111: google.protobuf.Struct
+	(*BakeSettings)(nil),                 // 42: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 43: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 44: dona.v1.Page
+	(*RouteOpinions)(nil),                // 45: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 46: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 47: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 48: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 49: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 50: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 51: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 52: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 53: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 54: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 55: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 56: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 57: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 58: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 59: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 60: dona.v1.RolloutStatus
+	(*BakeStatus)(nil),                   // 61: dona.v1.BakeStatus
+	(*AnalysisResult)(nil),               // 62: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 63: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 64: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 65: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 66: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 67: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 68: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 69: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 70: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 71: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 72: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 73: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 74: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 75: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 76: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 77: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 78: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 79: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 80: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 81: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 82: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 83: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 84: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 85: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 86: dona.v1.IngressRules
+	(*SharedService)(nil),                // 87: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 88: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 89: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 90: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 91: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 92: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 93: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 94: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 95: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 96: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 97: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 98: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 99: dona.v1.Comparison
+	(*FailedRoute)(nil),                  // 100: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 101: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 102: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 103: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 104: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 105: dona.v1.CallSample
+	nil,                                  // 106: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 107: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 108: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 109: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 110: dona.v1.Release.ConfigEntry
+	nil,                                  // 111: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 112: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 113: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	104, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	106, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	26,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
 	27,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
 	32,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
 	31,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	110, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	112, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	4,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	5,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
 	24,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
@@ -10263,139 +10483,142 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	35,  // 26: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
 	32,  // 27: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
 	39,  // 28: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	49,  // 29: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	50,  // 30: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	51,  // 31: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	52,  // 32: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	49,  // 33: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	48,  // 34: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	47,  // 35: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	45,  // 36: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	42,  // 37: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	43,  // 38: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	44,  // 39: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	46,  // 40: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	103, // 41: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 42: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	9,   // 43: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	57,  // 44: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	56,  // 45: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	28,  // 46: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	55,  // 47: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	111, // 48: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	10,  // 49: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	11,  // 50: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	12,  // 51: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	60,  // 52: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	56,  // 53: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	2,   // 54: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	105, // 55: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	106, // 56: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	107, // 57: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	108, // 58: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	13,  // 59: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	54,  // 60: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	13,  // 61: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	14,  // 62: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	31,  // 63: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	111, // 64: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	111, // 65: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	22,  // 66: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	59,  // 67: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	61,  // 68: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	67,  // 69: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	81,  // 70: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	82,  // 71: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	85,  // 72: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	80,  // 73: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	79,  // 74: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	77,  // 75: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	109, // 76: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	26,  // 77: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	73,  // 78: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	74,  // 79: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	75,  // 80: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	76,  // 81: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	78,  // 82: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	15,  // 83: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	31,  // 84: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	111, // 85: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	111, // 86: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 87: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	52,  // 88: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	82,  // 89: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	63,  // 90: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	65,  // 91: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	99,  // 92: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	99,  // 93: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	99,  // 94: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	99,  // 95: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	99,  // 96: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	99,  // 97: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	99,  // 98: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	44,  // 99: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	98,  // 100: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	3,   // 101: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	101, // 102: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	101, // 103: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	100, // 104: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	101, // 105: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	101, // 106: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	102, // 107: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	3,   // 108: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	17,  // 109: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	21,  // 110: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	40,  // 111: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	83,  // 112: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	18,  // 113: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	38,  // 114: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	54,  // 115: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	58,  // 116: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	29,  // 117: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	62,  // 118: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	64,  // 119: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	66,  // 120: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	68,  // 121: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	69,  // 122: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	70,  // 123: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	71,  // 124: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	71,  // 125: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	93,  // 126: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	86,  // 127: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	88,  // 128: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	90,  // 129: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	91,  // 130: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	92,  // 131: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	95,  // 132: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	20,  // 133: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	22,  // 134: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	53,  // 135: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	84,  // 136: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	19,  // 137: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	16,  // 138: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	16,  // 139: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	59,  // 140: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	16,  // 141: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	63,  // 142: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	65,  // 143: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	67,  // 144: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	16,  // 145: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	16,  // 146: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	16,  // 147: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	72,  // 148: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	72,  // 149: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	94,  // 150: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	87,  // 151: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	89,  // 152: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	16,  // 153: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	16,  // 154: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	16,  // 155: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	96,  // 156: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	133, // [133:157] is the sub-list for method output_type
-	109, // [109:133] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	50,  // 29: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	51,  // 30: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	52,  // 31: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	53,  // 32: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	50,  // 33: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	49,  // 34: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	48,  // 35: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	46,  // 36: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	43,  // 37: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	42,  // 38: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	44,  // 39: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	45,  // 40: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	45,  // 41: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	47,  // 42: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	105, // 43: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 44: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	9,   // 45: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	58,  // 46: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	57,  // 47: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	28,  // 48: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	56,  // 49: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	113, // 50: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	10,  // 51: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	11,  // 52: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	12,  // 53: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	62,  // 54: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	57,  // 55: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	61,  // 56: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	2,   // 57: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	107, // 58: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	108, // 59: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	109, // 60: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	110, // 61: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	13,  // 62: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	55,  // 63: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	13,  // 64: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	14,  // 65: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	31,  // 66: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	113, // 67: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	113, // 68: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	22,  // 69: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	60,  // 70: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	63,  // 71: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	69,  // 72: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	83,  // 73: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	84,  // 74: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	87,  // 75: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	82,  // 76: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	81,  // 77: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	79,  // 78: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	111, // 79: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	26,  // 80: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	75,  // 81: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	76,  // 82: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	77,  // 83: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	78,  // 84: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	80,  // 85: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	15,  // 86: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	31,  // 87: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	113, // 88: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	113, // 89: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 90: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	53,  // 91: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	84,  // 92: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	65,  // 93: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	67,  // 94: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	101, // 95: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	101, // 96: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	101, // 97: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	101, // 98: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	101, // 99: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	101, // 100: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	101, // 101: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	45,  // 102: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	100, // 103: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	3,   // 104: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	103, // 105: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	103, // 106: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	102, // 107: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	103, // 108: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	103, // 109: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	104, // 110: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	3,   // 111: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	17,  // 112: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	21,  // 113: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	40,  // 114: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	85,  // 115: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	18,  // 116: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	38,  // 117: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	55,  // 118: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	59,  // 119: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	29,  // 120: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	64,  // 121: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	66,  // 122: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	68,  // 123: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	70,  // 124: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	71,  // 125: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	72,  // 126: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	73,  // 127: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	73,  // 128: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	95,  // 129: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	88,  // 130: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	90,  // 131: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	92,  // 132: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	93,  // 133: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	94,  // 134: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	97,  // 135: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	20,  // 136: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	22,  // 137: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	54,  // 138: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	86,  // 139: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	19,  // 140: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	16,  // 141: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	16,  // 142: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	60,  // 143: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	16,  // 144: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	65,  // 145: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	67,  // 146: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	69,  // 147: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	16,  // 148: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	16,  // 149: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	16,  // 150: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	74,  // 151: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	74,  // 152: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	96,  // 153: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	89,  // 154: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	91,  // 155: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	16,  // 156: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	16,  // 157: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	16,  // 158: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	98,  // 159: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	136, // [136:160] is the sub-list for method output_type
+	112, // [112:136] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -10404,22 +10627,23 @@ func file_dona_v1_control_proto_init() {
 		return
 	}
 	file_dona_v1_plan_proto_init()
+	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[18].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[50].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[54].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[39].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[52].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[56].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      16,
-			NumMessages:   94,
+			NumMessages:   96,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1788,6 +1788,471 @@ func (x *StandbyTrial) GetGivenUp() bool {
 	return false
 }
 
+// What the calls to a service with the bake setting have shown. Times are of the wall clock.
+type BakeCalls struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Enabled       bool                   `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	Used          []*UsedPage            `protobuf:"bytes,2,rep,name=used,proto3" json:"used,omitempty"`                                      // on any variant
+	Evidence      *BakeEvidence          `protobuf:"bytes,3,opt,name=evidence,proto3" json:"evidence,omitempty"`                              // while a variant bakes
+	CompleteUnix  int64                  `protobuf:"varint,4,opt,name=complete_unix,json=completeUnix,proto3" json:"complete_unix,omitempty"` // until then, used may lack what visitors did before it was enabled
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BakeCalls) Reset() {
+	*x = BakeCalls{}
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BakeCalls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BakeCalls) ProtoMessage() {}
+
+func (x *BakeCalls) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BakeCalls.ProtoReflect.Descriptor instead.
+func (*BakeCalls) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *BakeCalls) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+func (x *BakeCalls) GetUsed() []*UsedPage {
+	if x != nil {
+		return x.Used
+	}
+	return nil
+}
+
+func (x *BakeCalls) GetEvidence() *BakeEvidence {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+func (x *BakeCalls) GetCompleteUnix() int64 {
+	if x != nil {
+		return x.CompleteUnix
+	}
+	return 0
+}
+
+// A page or a write that has succeeded.
+type UsedPage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Route         uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"` // a hash
+	Query         uint32                 `protobuf:"fixed32,2,opt,name=query,proto3" json:"query,omitempty"`
+	Write         bool                   `protobuf:"varint,3,opt,name=write,proto3" json:"write,omitempty"`
+	Anonymous     bool                   `protobuf:"varint,4,opt,name=anonymous,proto3" json:"anonymous,omitempty"` // see dona.v1.CallSample.anonymous_read
+	Uses          float32                `protobuf:"fixed32,5,opt,name=uses,proto3" json:"uses,omitempty"`          // as of used_unix; it decays from then on
+	UsedUnix      int64                  `protobuf:"varint,6,opt,name=used_unix,json=usedUnix,proto3" json:"used_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsedPage) Reset() {
+	*x = UsedPage{}
+	mi := &file_state_v1_rollout_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsedPage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsedPage) ProtoMessage() {}
+
+func (x *UsedPage) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsedPage.ProtoReflect.Descriptor instead.
+func (*UsedPage) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *UsedPage) GetRoute() uint32 {
+	if x != nil {
+		return x.Route
+	}
+	return 0
+}
+
+func (x *UsedPage) GetQuery() uint32 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
+}
+
+func (x *UsedPage) GetWrite() bool {
+	if x != nil {
+		return x.Write
+	}
+	return false
+}
+
+func (x *UsedPage) GetAnonymous() bool {
+	if x != nil {
+		return x.Anonymous
+	}
+	return false
+}
+
+func (x *UsedPage) GetUses() float32 {
+	if x != nil {
+		return x.Uses
+	}
+	return 0
+}
+
+func (x *UsedPage) GetUsedUnix() int64 {
+	if x != nil {
+		return x.UsedUnix
+	}
+	return 0
+}
+
+// The calls since a promotion.
+type BakeEvidence struct {
+	state                protoimpl.MessageState  `protogen:"open.v1"`
+	Settings             *v1.BakeSettings        `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	Spec                 *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`                                      // of the promotion
+	Usual                []*UsedPage             `protobuf:"bytes,3,rep,name=usual,proto3" json:"usual,omitempty"`                                    // before the promotion
+	Unused               []*UsedPage             `protobuf:"bytes,4,rep,name=unused,proto3" json:"unused,omitempty"`                                  // of those, the ones that have not succeeded since
+	UsualUnknown         bool                    `protobuf:"varint,5,opt,name=usual_unknown,json=usualUnknown,proto3" json:"usual_unknown,omitempty"` // the service had calls, but no samples of them
+	Comparison           *ComparisonState        `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`                          // only its ledger and what that requires
+	Pairs                []*PairRun              `protobuf:"bytes,7,rep,name=pairs,proto3" json:"pairs,omitempty"`
+	FallbackFailedUnixMs int64                   `protobuf:"varint,8,opt,name=fallback_failed_unix_ms,json=fallbackFailedUnixMs,proto3" json:"fallback_failed_unix_ms,omitempty"` // its latest failure in a second opinion
+	Turns                []*RouteTurns           `protobuf:"bytes,9,rep,name=turns,proto3" json:"turns,omitempty"`
+	Rates                *StandbyTrial           `protobuf:"bytes,10,opt,name=rates,proto3" json:"rates,omitempty"`                                            // the variant's reads and the fallback's second opinions, since a failure
+	FailureLimit         float64                 `protobuf:"fixed64,11,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`        // below this rate, those counts are discarded
+	DifferedUnixMs       int64                   `protobuf:"varint,12,opt,name=differed_unix_ms,json=differedUnixMs,proto3" json:"differed_unix_ms,omitempty"` // the latest second opinion in which the fallback succeeded
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *BakeEvidence) Reset() {
+	*x = BakeEvidence{}
+	mi := &file_state_v1_rollout_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BakeEvidence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BakeEvidence) ProtoMessage() {}
+
+func (x *BakeEvidence) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BakeEvidence.ProtoReflect.Descriptor instead.
+func (*BakeEvidence) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *BakeEvidence) GetSettings() *v1.BakeSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetSpec() *v1.StartRolloutRequest {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetUsual() []*UsedPage {
+	if x != nil {
+		return x.Usual
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetUnused() []*UsedPage {
+	if x != nil {
+		return x.Unused
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetUsualUnknown() bool {
+	if x != nil {
+		return x.UsualUnknown
+	}
+	return false
+}
+
+func (x *BakeEvidence) GetComparison() *ComparisonState {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetPairs() []*PairRun {
+	if x != nil {
+		return x.Pairs
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetFallbackFailedUnixMs() int64 {
+	if x != nil {
+		return x.FallbackFailedUnixMs
+	}
+	return 0
+}
+
+func (x *BakeEvidence) GetTurns() []*RouteTurns {
+	if x != nil {
+		return x.Turns
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetRates() *StandbyTrial {
+	if x != nil {
+		return x.Rates
+	}
+	return nil
+}
+
+func (x *BakeEvidence) GetFailureLimit() float64 {
+	if x != nil {
+		return x.FailureLimit
+	}
+	return 0
+}
+
+func (x *BakeEvidence) GetDifferedUnixMs() int64 {
+	if x != nil {
+		return x.DifferedUnixMs
+	}
+	return 0
+}
+
+// The second opinions on a page since it last worked on the baking variant.
+type PairRun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pairs         *v1.RouteOpinions      `protobuf:"bytes,1,opt,name=pairs,proto3" json:"pairs,omitempty"`
+	FirstUnixMs   int64                  `protobuf:"varint,2,opt,name=first_unix_ms,json=firstUnixMs,proto3" json:"first_unix_ms,omitempty"`
+	LastUnixMs    int64                  `protobuf:"varint,3,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
+	Anonymous     bool                   `protobuf:"varint,4,opt,name=anonymous,proto3" json:"anonymous,omitempty"` // it has failed for a client without cookies or credentials
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PairRun) Reset() {
+	*x = PairRun{}
+	mi := &file_state_v1_rollout_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PairRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PairRun) ProtoMessage() {}
+
+func (x *PairRun) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PairRun.ProtoReflect.Descriptor instead.
+func (*PairRun) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *PairRun) GetPairs() *v1.RouteOpinions {
+	if x != nil {
+		return x.Pairs
+	}
+	return nil
+}
+
+func (x *PairRun) GetFirstUnixMs() int64 {
+	if x != nil {
+		return x.FirstUnixMs
+	}
+	return 0
+}
+
+func (x *PairRun) GetLastUnixMs() int64 {
+	if x != nil {
+		return x.LastUnixMs
+	}
+	return 0
+}
+
+func (x *PairRun) GetAnonymous() bool {
+	if x != nil {
+		return x.Anonymous
+	}
+	return false
+}
+
+// The times that the fallback got the traffic in order to test a route.
+type RouteTurns struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Route            uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"`         // a hash
+	Difference       string                 `protobuf:"bytes,2,opt,name=difference,proto3" json:"difference,omitempty"` // that the latest turn tested
+	Count            uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Worked           uint32                 `protobuf:"varint,4,opt,name=worked,proto3" json:"worked,omitempty"`                                                 // turns in a row in which the route worked
+	Shared           bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`                                                 // it has failed on the fallback too
+	StartedUnixMs    int64                  `protobuf:"varint,6,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`            // 0 = no turn is running
+	Responded        bool                   `protobuf:"varint,7,opt,name=responded,proto3" json:"responded,omitempty"`                                           // the fallback, in the running turn
+	CountsFromUnixMs int64                  `protobuf:"varint,8,opt,name=counts_from_unix_ms,json=countsFromUnixMs,proto3" json:"counts_from_unix_ms,omitempty"` // earlier requests do not set failed_again
+	FailedAgain      bool                   `protobuf:"varint,9,opt,name=failed_again,json=failedAgain,proto3" json:"failed_again,omitempty"`                    // on the baking variant, since the latest turn
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *RouteTurns) Reset() {
+	*x = RouteTurns{}
+	mi := &file_state_v1_rollout_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteTurns) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteTurns) ProtoMessage() {}
+
+func (x *RouteTurns) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteTurns.ProtoReflect.Descriptor instead.
+func (*RouteTurns) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RouteTurns) GetRoute() uint32 {
+	if x != nil {
+		return x.Route
+	}
+	return 0
+}
+
+func (x *RouteTurns) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
+}
+
+func (x *RouteTurns) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RouteTurns) GetWorked() uint32 {
+	if x != nil {
+		return x.Worked
+	}
+	return 0
+}
+
+func (x *RouteTurns) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *RouteTurns) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
+}
+
+func (x *RouteTurns) GetResponded() bool {
+	if x != nil {
+		return x.Responded
+	}
+	return false
+}
+
+func (x *RouteTurns) GetCountsFromUnixMs() int64 {
+	if x != nil {
+		return x.CountsFromUnixMs
+	}
+	return 0
+}
+
+func (x *RouteTurns) GetFailedAgain() bool {
+	if x != nil {
+		return x.FailedAgain
+	}
+	return false
+}
+
 type StandbyTrial_Calls struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Total         uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
@@ -1799,7 +2264,7 @@ type StandbyTrial_Calls struct {
 
 func (x *StandbyTrial_Calls) Reset() {
 	*x = StandbyTrial_Calls{}
-	mi := &file_state_v1_rollout_proto_msgTypes[16]
+	mi := &file_state_v1_rollout_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +2276,7 @@ func (x *StandbyTrial_Calls) String() string {
 func (*StandbyTrial_Calls) ProtoMessage() {}
 
 func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[16]
+	mi := &file_state_v1_rollout_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2519,54 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x05Calls\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +
-	"\aunusual\x18\x03 \x01(\x04R\aunusualB\x96\x01\n" +
+	"\aunusual\x18\x03 \x01(\x04R\aunusual\"\xa6\x01\n" +
+	"\tBakeCalls\x12\x18\n" +
+	"\aenabled\x18\x01 \x01(\bR\aenabled\x12&\n" +
+	"\x04used\x18\x02 \x03(\v2\x12.state.v1.UsedPageR\x04used\x122\n" +
+	"\bevidence\x18\x03 \x01(\v2\x16.state.v1.BakeEvidenceR\bevidence\x12#\n" +
+	"\rcomplete_unix\x18\x04 \x01(\x03R\fcompleteUnix\"\x9b\x01\n" +
+	"\bUsedPage\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
+	"\x05query\x18\x02 \x01(\aR\x05query\x12\x14\n" +
+	"\x05write\x18\x03 \x01(\bR\x05write\x12\x1c\n" +
+	"\tanonymous\x18\x04 \x01(\bR\tanonymous\x12\x12\n" +
+	"\x04uses\x18\x05 \x01(\x02R\x04uses\x12\x1b\n" +
+	"\tused_unix\x18\x06 \x01(\x03R\busedUnix\"\xb2\x04\n" +
+	"\fBakeEvidence\x121\n" +
+	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x120\n" +
+	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12(\n" +
+	"\x05usual\x18\x03 \x03(\v2\x12.state.v1.UsedPageR\x05usual\x12*\n" +
+	"\x06unused\x18\x04 \x03(\v2\x12.state.v1.UsedPageR\x06unused\x12#\n" +
+	"\rusual_unknown\x18\x05 \x01(\bR\fusualUnknown\x129\n" +
+	"\n" +
+	"comparison\x18\x06 \x01(\v2\x19.state.v1.ComparisonStateR\n" +
+	"comparison\x12'\n" +
+	"\x05pairs\x18\a \x03(\v2\x11.state.v1.PairRunR\x05pairs\x125\n" +
+	"\x17fallback_failed_unix_ms\x18\b \x01(\x03R\x14fallbackFailedUnixMs\x12*\n" +
+	"\x05turns\x18\t \x03(\v2\x14.state.v1.RouteTurnsR\x05turns\x12,\n" +
+	"\x05rates\x18\n" +
+	" \x01(\v2\x16.state.v1.StandbyTrialR\x05rates\x12#\n" +
+	"\rfailure_limit\x18\v \x01(\x01R\ffailureLimit\x12(\n" +
+	"\x10differed_unix_ms\x18\f \x01(\x03R\x0edifferedUnixMs\"\x9b\x01\n" +
+	"\aPairRun\x12,\n" +
+	"\x05pairs\x18\x01 \x01(\v2\x16.dona.v1.RouteOpinionsR\x05pairs\x12\"\n" +
+	"\rfirst_unix_ms\x18\x02 \x01(\x03R\vfirstUnixMs\x12 \n" +
+	"\flast_unix_ms\x18\x03 \x01(\x03R\n" +
+	"lastUnixMs\x12\x1c\n" +
+	"\tanonymous\x18\x04 \x01(\bR\tanonymous\"\xa0\x02\n" +
+	"\n" +
+	"RouteTurns\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\aR\x05route\x12\x1e\n" +
+	"\n" +
+	"difference\x18\x02 \x01(\tR\n" +
+	"difference\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x16\n" +
+	"\x06worked\x18\x04 \x01(\rR\x06worked\x12\x16\n" +
+	"\x06shared\x18\x05 \x01(\bR\x06shared\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x06 \x01(\x03R\rstartedUnixMs\x12\x1c\n" +
+	"\tresponded\x18\a \x01(\bR\tresponded\x12-\n" +
+	"\x13counts_from_unix_ms\x18\b \x01(\x03R\x10countsFromUnixMs\x12!\n" +
+	"\ffailed_again\x18\t \x01(\bR\vfailedAgainB\x96\x01\n" +
 	"\fcom.state.v1B\fRolloutProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -2069,7 +2581,7 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                // 0: state.v1.Rollout
 	(*CanaryPause)(nil),            // 1: state.v1.CanaryPause
@@ -2087,29 +2599,37 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*QueryRun)(nil),               // 13: state.v1.QueryRun
 	(*QueryResult)(nil),            // 14: state.v1.QueryResult
 	(*StandbyTrial)(nil),           // 15: state.v1.StandbyTrial
-	(*StandbyTrial_Calls)(nil),     // 16: state.v1.StandbyTrial.Calls
-	(*v1.StartRolloutRequest)(nil), // 17: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 18: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 19: dona.v1.AnalysisResult
-	(*CohortDraw)(nil),             // 20: state.v1.CohortDraw
-	(*v1.OpenCalls)(nil),           // 21: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 22: dona.v1.Verdict
-	(*v11.ValueRange)(nil),         // 23: plugin.v1.ValueRange
+	(*BakeCalls)(nil),              // 16: state.v1.BakeCalls
+	(*UsedPage)(nil),               // 17: state.v1.UsedPage
+	(*BakeEvidence)(nil),           // 18: state.v1.BakeEvidence
+	(*PairRun)(nil),                // 19: state.v1.PairRun
+	(*RouteTurns)(nil),             // 20: state.v1.RouteTurns
+	(*StandbyTrial_Calls)(nil),     // 21: state.v1.StandbyTrial.Calls
+	(*v1.StartRolloutRequest)(nil), // 22: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),    // 23: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),      // 24: dona.v1.AnalysisResult
+	(*CohortDraw)(nil),             // 25: state.v1.CohortDraw
+	(*v1.OpenCalls)(nil),           // 26: dona.v1.OpenCalls
+	(v1.Verdict)(0),                // 27: dona.v1.Verdict
+	(*v11.ValueRange)(nil),         // 28: plugin.v1.ValueRange
+	(*v1.BakeSettings)(nil),        // 29: dona.v1.BakeSettings
+	(*ComparisonState)(nil),        // 30: state.v1.ComparisonState
+	(*v1.RouteOpinions)(nil),       // 31: dona.v1.RouteOpinions
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	17, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	18, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	18, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	19, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	18, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	22, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	23, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	23, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	24, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	23, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	2,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	19, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	24, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
-	20, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
+	25, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
 	12, // 9: state.v1.Rollout.usual:type_name -> state.v1.Histogram
 	1,  // 10: state.v1.Rollout.pause:type_name -> state.v1.CanaryPause
 	4,  // 11: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	21, // 12: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	26, // 12: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
 	12, // 13: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
 	12, // 14: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
 	12, // 15: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
@@ -2124,15 +2644,26 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	10, // 24: state.v1.Window.observations:type_name -> state.v1.Observation
 	12, // 25: state.v1.Bucket.calls:type_name -> state.v1.Histogram
 	14, // 26: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	22, // 27: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	23, // 28: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	16, // 29: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
-	16, // 30: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	27, // 27: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	28, // 28: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	21, // 29: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
+	21, // 30: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
+	17, // 31: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	18, // 32: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	29, // 33: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	22, // 34: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 35: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	17, // 36: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	30, // 37: state.v1.BakeEvidence.comparison:type_name -> state.v1.ComparisonState
+	19, // 38: state.v1.BakeEvidence.pairs:type_name -> state.v1.PairRun
+	20, // 39: state.v1.BakeEvidence.turns:type_name -> state.v1.RouteTurns
+	15, // 40: state.v1.BakeEvidence.rates:type_name -> state.v1.StandbyTrial
+	31, // 41: state.v1.PairRun.pairs:type_name -> dona.v1.RouteOpinions
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -2147,7 +2678,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5,7 +5,7 @@
 // source: state/v1/service.proto
 
 // Records that hosts persist in the store. This is a storage format, not an API;
-// docs/reference/formats.md lists the keys and which component writes each record.
+// docs/reference/formats.md lists the keys that have no message of their own.
 
 package statev1
 
@@ -74,7 +74,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -1075,12 +1075,14 @@ func (x *Crash) GetDetail() string {
 // svc/<service>/variants: the variants of rollouts and, if the service has automatic
 // rollouts, of endpoints. Index variants/pending: services with one that is WAITING or RETIRING.
 type VariantHistory struct {
-	state         protoimpl.MessageState             `protogen:"open.v1"`
-	Variants      []*VariantRecord                   `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`                                                                         // in the order first seen
-	Synced        map[string][]byte                  `protobuf:"bytes,2,rep,name=synced,proto3" json:"synced,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`   // by source: the SHA-256 of its last revision and variants
-	Updates       map[string]*v1.SyncVariantsRequest `protobuf:"bytes,3,rep,name=updates,proto3" json:"updates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by source: its last request, if that has a canary
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state                 protoimpl.MessageState             `protogen:"open.v1"`
+	Variants              []*VariantRecord                   `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"`                                                                         // in the order first seen
+	Synced                map[string][]byte                  `protobuf:"bytes,2,rep,name=synced,proto3" json:"synced,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`   // by source: the SHA-256 of its last revision and variants
+	Updates               map[string]*v1.SyncVariantsRequest `protobuf:"bytes,3,rep,name=updates,proto3" json:"updates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by source: its last request, if that has a canary
+	Bake                  *Bake                              `protobuf:"bytes,4,opt,name=bake,proto3" json:"bake,omitempty"`
+	RegisteredBakeSeconds uint32                             `protobuf:"varint,5,opt,name=registered_bake_seconds,json=registeredBakeSeconds,proto3" json:"registered_bake_seconds,omitempty"` // from the latest endpoint that had the setting
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *VariantHistory) Reset() {
@@ -1134,6 +1136,121 @@ func (x *VariantHistory) GetUpdates() map[string]*v1.SyncVariantsRequest {
 	return nil
 }
 
+func (x *VariantHistory) GetBake() *Bake {
+	if x != nil {
+		return x.Bake
+	}
+	return nil
+}
+
+func (x *VariantHistory) GetRegisteredBakeSeconds() uint32 {
+	if x != nil {
+		return x.RegisteredBakeSeconds
+	}
+	return 0
+}
+
+// A promoted variant and its fallback. Snapshots depend on it; the evidence is in BakeCalls.
+type Bake struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Settings        *v1.BakeSettings       `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	RolloutId       string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`                      // of the promotion
+	Replaced        string                 `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`                                         // by that promotion; it is the fallback, unless it was unproven too
+	FallbackSinceMs int64                  `protobuf:"varint,4,opt,name=fallback_since_ms,json=fallbackSinceMs,proto3" json:"fallback_since_ms,omitempty"` // store clock
+	DeadlineMs      int64                  `protobuf:"varint,5,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	Unproven        string                 `protobuf:"bytes,6,opt,name=unproven,proto3" json:"unproven,omitempty"` // see dona.v1.BakeStatus
+	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`         // the route for whose test the fallback has the traffic; empty = it does not
+	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`  // the deadline passed before the variant was proven
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Bake) Reset() {
+	*x = Bake{}
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Bake) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Bake) ProtoMessage() {}
+
+func (x *Bake) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Bake.ProtoReflect.Descriptor instead.
+func (*Bake) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Bake) GetSettings() *v1.BakeSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *Bake) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *Bake) GetReplaced() string {
+	if x != nil {
+		return x.Replaced
+	}
+	return ""
+}
+
+func (x *Bake) GetFallbackSinceMs() int64 {
+	if x != nil {
+		return x.FallbackSinceMs
+	}
+	return 0
+}
+
+func (x *Bake) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *Bake) GetUnproven() string {
+	if x != nil {
+		return x.Unproven
+	}
+	return ""
+}
+
+func (x *Bake) GetTurn() string {
+	if x != nil {
+		return x.Turn
+	}
+	return ""
+}
+
+func (x *Bake) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
 type VariantRecord struct {
 	state              protoimpl.MessageState   `protogen:"open.v1"`
 	Variant            string                   `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -1162,7 +1279,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1174,7 +1291,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1187,7 +1304,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -1344,7 +1461,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1473,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1486,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -1424,7 +1541,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1553,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1566,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -1516,7 +1633,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1645,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1658,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -1584,7 +1701,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1713,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1726,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -1643,7 +1760,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1655,7 +1772,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +1785,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -1690,7 +1807,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1702,7 +1819,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1715,7 +1832,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -1756,7 +1873,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1885,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1898,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -1803,7 +1920,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1815,7 +1932,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1828,7 +1945,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -1867,7 +1984,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +1996,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +2009,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Planning) GetHost() string {
@@ -1942,7 +2059,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +2071,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +2084,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -2002,7 +2119,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2131,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2144,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -2056,7 +2173,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2185,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,7 +2198,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -2258,17 +2375,30 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xd9\x02\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xb5\x03\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
-	"\aupdates\x18\x03 \x03(\v2%.state.v1.VariantHistory.UpdatesEntryR\aupdates\x1a9\n" +
+	"\aupdates\x18\x03 \x03(\v2%.state.v1.VariantHistory.UpdatesEntryR\aupdates\x12\"\n" +
+	"\x04bake\x18\x04 \x01(\v2\x0e.state.v1.BakeR\x04bake\x126\n" +
+	"\x17registered_bake_seconds\x18\x05 \x01(\rR\x15registeredBakeSeconds\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
 	"\fUpdatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x122\n" +
-	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xa3\x06\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\x8b\x02\n" +
+	"\x04Bake\x121\n" +
+	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\x1a\n" +
+	"\breplaced\x18\x03 \x01(\tR\breplaced\x12*\n" +
+	"\x11fallback_since_ms\x18\x04 \x01(\x03R\x0ffallbackSinceMs\x12\x1f\n" +
+	"\vdeadline_ms\x18\x05 \x01(\x03R\n" +
+	"deadlineMs\x12\x1a\n" +
+	"\bunproven\x18\x06 \x01(\tR\bunproven\x12\x12\n" +
+	"\x04turn\x18\a \x01(\tR\x04turn\x12\x18\n" +
+	"\aexpired\x18\b \x01(\bR\aexpired\"\xa3\x06\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2384,7 +2514,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -2401,78 +2531,82 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*Crashes)(nil),                // 12: state.v1.Crashes
 	(*Crash)(nil),                  // 13: state.v1.Crash
 	(*VariantHistory)(nil),         // 14: state.v1.VariantHistory
-	(*VariantRecord)(nil),          // 15: state.v1.VariantRecord
-	(*FlagState)(nil),              // 16: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 17: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 18: state.v1.FlagDefinition
-	(*Weights)(nil),                // 19: state.v1.Weights
-	(*Quarantine)(nil),             // 20: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 21: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 22: state.v1.Policy
-	(*PlanState)(nil),              // 23: state.v1.PlanState
-	(*Planning)(nil),               // 24: state.v1.Planning
-	(*CallerLog)(nil),              // 25: state.v1.CallerLog
-	(*Watchers)(nil),               // 26: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 27: state.v1.WatcherGroup
-	nil,                            // 28: state.v1.EndpointState.LabelsEntry
-	nil,                            // 29: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 30: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 31: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 32: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 33: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 34: dona.v1.Endpoint
-	(v1.VariantStatus_Outcome)(0),  // 35: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 36: state.v1.Leftovers
-	(*Histogram)(nil),              // 37: state.v1.Histogram
-	(*v1.FlagRule)(nil),            // 38: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 39: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 40: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 41: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 42: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 43: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 44: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 45: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 46: dona.v1.SyncVariantsRequest
+	(*Bake)(nil),                   // 15: state.v1.Bake
+	(*VariantRecord)(nil),          // 16: state.v1.VariantRecord
+	(*FlagState)(nil),              // 17: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 18: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 19: state.v1.FlagDefinition
+	(*Weights)(nil),                // 20: state.v1.Weights
+	(*Quarantine)(nil),             // 21: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 22: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 23: state.v1.Policy
+	(*PlanState)(nil),              // 24: state.v1.PlanState
+	(*Planning)(nil),               // 25: state.v1.Planning
+	(*CallerLog)(nil),              // 26: state.v1.CallerLog
+	(*Watchers)(nil),               // 27: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 28: state.v1.WatcherGroup
+	nil,                            // 29: state.v1.EndpointState.LabelsEntry
+	nil,                            // 30: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 31: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 32: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 33: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 34: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 35: dona.v1.Endpoint
+	(*v1.BakeSettings)(nil),        // 36: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 37: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 38: state.v1.Leftovers
+	(*Histogram)(nil),              // 39: state.v1.Histogram
+	(*v1.FlagRule)(nil),            // 40: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 41: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 42: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 43: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 44: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 45: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 46: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 47: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 48: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	33, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	34, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	28, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	34, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	35, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	29, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	29, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	34, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	30, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	35, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	15, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	30, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	31, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	0,  // 13: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	35, // 14: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	36, // 15: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	37, // 16: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	38, // 17: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	39, // 18: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	18, // 19: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	18, // 20: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	38, // 21: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	39, // 22: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	40, // 23: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	21, // 24: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	41, // 25: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	42, // 26: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	43, // 27: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	44, // 28: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	45, // 29: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	27, // 30: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	32, // 31: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	46, // 32: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	16, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	31, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	32, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	15, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	36, // 14: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 15: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	37, // 16: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	38, // 17: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	39, // 18: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	40, // 19: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	41, // 20: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	19, // 21: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	19, // 22: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	40, // 23: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	41, // 24: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	42, // 25: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	22, // 26: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	43, // 27: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	44, // 28: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	45, // 29: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	46, // 30: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	47, // 31: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	28, // 32: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	33, // 33: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	48, // 34: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2482,14 +2616,14 @@ func file_state_v1_service_proto_init() {
 	}
 	file_state_v1_delivery_proto_init()
 	file_state_v1_rollout_proto_init()
-	file_state_v1_service_proto_msgTypes[17].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -121,6 +121,9 @@ func (s Style) Block(r Rollout) []string {
 	if names := accepted(st); names != "" {
 		out = append(out, "  accepted "+names)
 	}
+	if bake := st.GetBake(); bake != nil {
+		out = append(out, "  bake     "+Clean(bake.GetSummary()))
+	}
 	if notice := attention(st); notice != "" {
 		out = append(out, "  warning  "+s.Warn(notice))
 	}

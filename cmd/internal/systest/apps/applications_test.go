@@ -27,10 +27,11 @@ type application struct {
 	database string // runs beside the versions, and listens on $DATA/db.sock
 	prepare  string // runs once, after the build of the old version
 	serve    string
-	health   string // a path for the health check, if the application listens before it can respond
-	seed     client // stores the site's content through the old version
-	visit    client // what each visitor does
-	rollout  string // more settings for TestExplore, in YAML's flow style
+	health   string   // a path for the health check, if the application listens before it can respond
+	seed     client   // stores the site's content through the old version
+	visit    client   // what each visitor does
+	rollout  string   // more settings for TestExplore, in YAML's flow style
+	runFlags []string // more flags of dona run
 
 	mistakes []change // the visit, or else the usage, must fail with each of these
 	healthy  []change

@@ -178,7 +178,7 @@ func (s *site) run(v version) {
 	if s.app.health != "" {
 		args = append(args, "--health", s.app.health, "--health-interval", "10s", "--health-timeout", "1m")
 	}
-	args = slices.Concat(args, s.runFlags, []string{"--", "bash"})
+	args = slices.Concat(args, s.app.runFlags, s.runFlags, []string{"--", "bash"})
 	process := s.Start(s.name+"-"+v.variant, v.env, s.Program("dona"), append(args, v.script(s.app.serve)...)...)
 	s.versions = append(s.versions, process)
 	v.awaitListener(s.t)

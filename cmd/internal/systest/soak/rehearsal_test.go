@@ -15,6 +15,9 @@ func (s scenario) rehearses() bool {
 	return s.operation == "old-export" || s.operation == "two-releases" && s.seed%2 == 0
 }
 
+// bakes selects the sites with the bake setting: those of every other block of 10,000 seeds.
+func (s scenario) bakes() bool { return s.seed/10_000%2 == 1 }
+
 // requireRehearsal checks that a rehearsal compared pages before a variant was promoted. Without
 // that, a host that cannot reach the site would pass every rehearsal.
 func (s *site) requireRehearsal(variant string) {

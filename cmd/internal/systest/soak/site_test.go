@@ -48,6 +48,7 @@ type site struct {
 	identity  string
 	gate      string
 	rehearses bool
+	bakes     bool
 
 	abandoned atomic.Bool // after a violation, the test no longer knows what should happen
 	forgotten atomic.Bool // a fault has erased versions from the store, so the hosts cannot retire them
@@ -67,10 +68,12 @@ func deploySite(d *deployment) *site {
 	s.link = d.addLink(siteService, d.Link())
 	s.identity = d.Enroll(siteService, "svc/"+siteService)
 	hasCompareGate := strings.Contains(string(d.MustDona("rollout --help")), "accept")
-	if !hasCompareGate || operations[d.scenario.operation].anyGate {
+	runHelp := string(d.MustDona("run --help"))
+	s.bakes = d.scenario.bakes() && strings.Contains(runHelp, "--bake")
+	if !hasCompareGate || operations[d.scenario.operation].anyGate && !s.bakes {
 		s.gate = "gate: " + d.scenario.gate + ", min_requests: 5, max_error: 30"
 	}
-	s.rehearses = d.scenario.rehearses() && strings.Contains(string(d.MustDona("run --help")), "--rehearse")
+	s.rehearses = d.scenario.rehearses() && strings.Contains(runHelp, "--rehearse")
 	d.MustDona("apply -f " + s.serviceFile(shortStep, shortStandby))
 	s.expect(s.newVersion())
 	s.startInstances(s.current, siteInstances)
@@ -189,6 +192,9 @@ rollout: {auto: true, %s, steps: [50, 100], step: %s, standby: %s}
 	checks := s.gate
 	if s.rehearses {
 		checks += ", rehearse: true, rehearse_paths: [/about]"
+	}
+	if s.bakes {
+		checks += ", bake: 24h"
 	}
 	return s.Write("site.yaml", fmt.Sprintf(format, checks, step, standby))
 }

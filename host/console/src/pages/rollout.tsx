@@ -130,6 +130,7 @@ function Explanation({ status, latest }: { status: RolloutStatus; latest?: Audit
         </Notice>
       )}
       {status.alarm && <Notice tone="bad">{status.alarm}</Notice>}
+      {status.bake && <Notice tone="info">{status.bake.summary}</Notice>}
       {status.warnings?.map((warning) => (
         <Notice key={warning} tone="warn">
           {capitalize(warning)}

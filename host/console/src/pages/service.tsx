@@ -31,6 +31,7 @@ function Notices({ status: { rollout, warnings = [], checks, watchers, health } 
             </Notice>
           ),
       )}
+      {rollout?.bake && <Notice tone="info">{rollout.bake.summary}</Notice>}
       {[...new Set([...warnings, ...rejected])].map((text) => (
         <Notice key={text} tone="warn">
           {text}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/service"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -21,6 +22,9 @@ func (RolloutPlane) OverrideTemplate(template *donav1.StartRolloutRequest, text 
 			return
 		}
 		allowed := v.Valid(func(v strict.Value) {
+			if has(v, "bake") {
+				locate(v, "bake").Refuse(bakes.NoOldVersion)
+			}
 			for _, key := range []string{"auto", "gate", "analysis", "standby", "min_capacity"} {
 				if has(v, key) {
 					locate(v, key).Refuse("can be set only in the service's template, with dona apply")

@@ -18,7 +18,7 @@ func TestOverrideTemplateKeepsTheOtherSettings(t *testing.T) {
 			}
 		}
 	}
-	for _, invalid := range []string{"true", "[a]", "{", "auto: false", "gate: threshold", "analysis: []", "Analysis: []", "<<: {auto: false}", "minCapacity: 1", "steps: [50]"} {
+	for _, invalid := range []string{"true", "[a]", "{", "auto: false", "gate: threshold", "analysis: []", "Analysis: []", "<<: {auto: false}", "minCapacity: 1", "bake: 24h", "steps: [50]"} {
 		if new(RolloutPlane).OverrideTemplate(limits.AutomaticTemplate(), invalid) == nil {
 			t.Errorf("%q was accepted", invalid)
 		}

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
 	"slices"
@@ -65,10 +66,13 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 	return object(fields).then(func(v strict.Value) {
 		r.Analysis, r.MaxErrorPercent, r.MaxErrorFraction = queries, maxError/100, maxError%100
 		explore.ImplyRehearsal(r)
+		if r.GetBakeSeconds() > 0 {
+			r.Rehearse = cmp.Or(r.Rehearse, new(true))
+		}
 		var name string
 		if has(v, "gate") {
 			name = gates[gate]
-		} else if comparison.SelectedAsAdvisory(r) { // a default gate would decide in its place
+		} else if r.GetBakeSeconds() > 0 || comparison.SelectedAsAdvisory(r) { // no other gate suits these
 			name = comparison.Gate
 		}
 		if _, ok := limits.SelectGate(r, name); !ok {
@@ -107,7 +111,7 @@ func settingCodec(s limits.RolloutSetting, index int) codec {
 	switch s.Key {
 	case "min_capacity":
 		integer = wholePercentage
-	case "standby":
+	case "standby", "bake":
 		integer = func(p *uint32) codec { return secondsOrZero(p, time.Duration(s.Max)*time.Second) }
 	}
 	var c codec

@@ -1,6 +1,6 @@
 // Package calls counts the calls that clients report: in a rolling window for each variant, for
-// the current step of a rollout, for its comparison and for a standby trial. It stores and loads
-// the counts, and package verdict evaluates them.
+// the current step of a rollout, for its comparison, and for a standby trial or a bake. It stores and
+// loads the counts, and package verdict evaluates them.
 package calls
 
 import (
@@ -54,7 +54,13 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	if r.Running || watched {
 		b.statuses = StatusesOf(spec)
 	}
-	if slices.ContainsFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample() != nil }) && spec != nil {
+	sampled := slices.ContainsFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample() != nil })
+	if sampled && !b.Abandoned {
+		if err := b.addToBake(tx); err != nil {
+			return err
+		}
+	}
+	if sampled && spec != nil {
 		var err error
 		if b.accepted, err = rollouts.AcceptedIn(tx, r.Record); err != nil {
 			return err
@@ -100,5 +106,5 @@ func countOf(call *donav1.CallOutcome) uint64 { return uint64(max(call.GetCount(
 
 // Keys lists the records of a service that have no index, for its deletion.
 func Keys(service string) []string {
-	return []string{countsKey(service), OpenKey(service), trialKey(service)}
+	return []string{countsKey(service), OpenKey(service), trialKey(service), BakeKey(service)}
 }

@@ -34,6 +34,9 @@ const AwaitsConfirmation = "the store was restored and may be outdated; check do
 // AwaitsReplicas is the reason that nothing stops while a failover could undo the decision.
 const AwaitsReplicas = "the store's replicas have not confirmed the decision"
 
+// AwaitsVisitors is the reason that the fallback of a bake outlasts its standby time.
+const AwaitsVisitors = "it is the fallback until visitors have used its successor"
+
 // Variant is the current evidence about one variant.
 type Variant struct {
 	Name  string
@@ -49,6 +52,7 @@ type Variant struct {
 	StandbyLeft        time.Duration
 	MinCapacityPercent int      // of its endpoints, required of its successors
 	Fallback           bool     // a rollout may still give it the traffic
+	Protects           bool     // it is the fallback of a bake whose variant is not proven yet
 	Rolling            bool     // it serves until a rolling update has replaced its endpoints
 	ForcedOut          bool     // an operator gave it a weight of 0
 	Flags              []string // that route to it
@@ -109,6 +113,8 @@ func (s Service) blocker(v Variant, due bool) string {
 		return reason
 	}
 	switch {
+	case retiresNow && v.Protects:
+		return AwaitsVisitors
 	case retiresNow && len(v.Flags) > 0:
 		return "flags route to it: " + strings.Join(v.Flags, ", ")
 	case due && s.UnconfirmedCallers == 1:

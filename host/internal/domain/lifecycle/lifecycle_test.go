@@ -14,6 +14,7 @@ import (
 type fleet struct {
 	Service
 	random *rand.Rand
+	bakes  bool
 
 	alive      map[string]int // working endpoints, listed or not
 	replica    []Variant      // what a failover would restore
@@ -25,6 +26,7 @@ type fleet struct {
 
 func newFleet(seed uint64, distort func(*Service)) *fleet {
 	f := &fleet{random: rand.New(rand.NewPCG(seed, 0)), alive: map[string]int{}, distort: distort}
+	f.bakes = seed%2 == 1
 	f.Replicated = true
 	f.Variants = []Variant{{Name: "v0", Stage: Serving}}
 	f.start(&f.Variants[0], 2)
@@ -41,9 +43,10 @@ func (f *fleet) start(v *Variant, endpoints int) {
 // disturb applies one release, fault or operator action.
 func (f *fleet) disturb() {
 	v := &f.Variants[f.random.IntN(len(f.Variants))]
-	switch f.random.IntN(15) {
+	switch f.random.IntN(16) {
 	case 0:
 		if f.Replicated { // a promotion requires the replicas
+			f.bake()
 			f.replaceServing(Retiring)
 			f.Variants = append(f.Variants, Variant{Name: fmt.Sprint("v", len(f.Variants)), Stage: Serving})
 			f.start(&f.Variants[len(f.Variants)-1], 1+f.random.IntN(3))
@@ -53,6 +56,7 @@ func (f *fleet) disturb() {
 			f.replaceServing(Quarantined)
 			v.Stage = Serving
 			v.ForcedOut = false
+			v.Protects = false
 		}
 	case 2, 3: // an instance starts, as after a reboot
 		f.start(v, 1)
@@ -83,6 +87,21 @@ func (f *fleet) disturb() {
 		f.callerUses = f.serving().Name
 	case 14:
 		f.callerUses = ""
+	case 15: // visitors have used the serving variant, or the bake time is up
+		f.endBake()
+	}
+}
+
+// bake makes the serving variant the fallback of its successor, unless an earlier one still is.
+func (f *fleet) bake() {
+	if f.bakes && !slices.ContainsFunc(f.Variants, func(v Variant) bool { return v.Protects }) {
+		f.serving().Protects = true
+	}
+}
+
+func (f *fleet) endBake() {
+	for i := range f.Variants {
+		f.Variants[i].Protects = false
 	}
 }
 
@@ -97,6 +116,7 @@ func (f *fleet) failOver() {
 		v := &f.Variants[i]
 		v.Stage, v.StandbyLeft, v.ForcedOut = old.Stage, old.StandbyLeft, old.ForcedOut
 		v.Eligible, v.Unlisted = old.Eligible, old.Unlisted
+		v.Protects = old.Protects
 	}
 	f.forgetHeartbeats()
 	f.Replicated = true
@@ -144,7 +164,10 @@ func (f *fleet) tick() (stops int, err error) {
 			f.replica = slices.Clone(f.Variants)
 		}
 		v := &f.Variants[i]
-		d := Next(f.evidence(), *v, time.Second)
+		evidence := f.evidence()
+		subject := *v
+		subject.Protects = evidence.Variants[i].Protects
+		d := Next(evidence, subject, time.Second)
 		due := v.Stage == Retiring && v.StandbyLeft <= time.Second
 		if d.Stage != v.Stage && (!due || d.Stage != Retired) {
 			return 0, fmt.Errorf("%+v moved to stage %d", *v, d.Stage)
@@ -175,6 +198,8 @@ func (f *fleet) stop(i int) error {
 	switch {
 	case f.Unconfirmed, v.Stage == Serving:
 		return errors.New("it may be required")
+	case v.Protects:
+		return errors.New("an unproven variant has lost its fallback")
 	case f.replica[i].Stage == Serving:
 		return errors.New("a failover would give it the traffic")
 	case worked && f.callerUses == v.Name:
@@ -187,13 +212,14 @@ func (f *fleet) stop(i int) error {
 
 // explore runs seeded histories, and returns the first harm.
 func explore(distort func(*Service)) (stops int, err error) {
-	for seed := range uint64(2000) {
+	for seed := range uint64(4000) {
 		f := newFleet(seed, distort)
 		for step := range 64 {
 			if step < 60 {
 				f.disturb()
 			} else { // the faults have ended
 				f.Unconfirmed, f.Replicated, f.callerUses = false, true, ""
+				f.endBake()
 				*f.serving() = Variant{Name: "good", Stage: Serving}
 				f.start(f.serving(), 100)
 			}
@@ -217,7 +243,7 @@ func TestStopsNeverReduceWorkingCapacity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if stops < 2000 {
+	if stops < 4000 {
 		t.Errorf("the model made only %d stops", stops)
 	}
 }
@@ -226,6 +252,11 @@ func TestEachKindOfEvidenceIsRequired(t *testing.T) {
 	for name, distort := range map[string]func(*Service){
 		"lost writes":     func(s *Service) { s.Replicated = true },
 		"cut-off callers": func(s *Service) { s.UnconfirmedCallers = 0 },
+		"bakes": func(s *Service) {
+			for i := range s.Variants {
+				s.Variants[i].Protects = false
+			}
+		},
 		"stale leases": func(s *Service) {
 			for i := range s.Variants {
 				s.Variants[i].Heard = s.Variants[i].Eligible

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -33,6 +34,7 @@ func (m *Manager) Reconcile(tx store.Tx, service string, durability store.Durabi
 	if err != nil {
 		return nil, 0, err
 	}
+	baked := l.Bake != nil
 	for _, v := range l.Variants {
 		switch {
 		case v.Stage != waiting && v.Stage != retiring:
@@ -54,7 +56,7 @@ func (m *Manager) Reconcile(tx store.Tx, service string, durability store.Durabi
 		}
 		seenMS = v.SeenMs
 	}
-	return next, seenMS, m.Records.PutVariantHistory(tx, service, l.VariantHistory)
+	return next, seenMS, m.saveHistory(tx, service, l.history, baked)
 }
 
 // newestWaiting skips variants whose endpoints have all shut down normally, unless a controller
@@ -137,6 +139,12 @@ func (m *Manager) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRe
 	if err := mergeCappedSteps(tx, req, update.GetShareLimit()); err != nil {
 		return nil, err
 	}
+	if v.Rolling && req.GetBakeSeconds() > 0 {
+		return block("bake %s", bakes.NoOldVersion)
+	}
+	if seconds := bakes.Seconds(req, l.VariantHistory); seconds > 0 && !v.Rolling {
+		req.BakeSeconds = &seconds
+	}
 	req.Service, req.CanaryVariant, req.Supersede = l.service, v.Variant, l.rollingOut()
 	if v.Rolling { // it cannot grow, so snapshots limit its weight instead
 		req.MinCapacityPercent = new(uint32(0))
@@ -169,8 +177,12 @@ func (m *Manager) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRe
 
 // failedOverTo returns the standby that serves because the promoted variant cannot, or "".
 func (l *lineup) failedOverTo() string {
+	baking := l.Bake.GetSettings().GetVariant()
+	if l.servesAlone(baking) && l.eligible[baking] == 0 && l.usableFallback() != "" {
+		return l.usableFallback()
+	}
 	standby := l.standbyWeight()
-	if !standby.GetStandby() || l.weights.Proportional {
+	if !standby.GetStandby() || l.weights.Proportional || bakes.Migrated(l.Bake) {
 		return ""
 	}
 	if l.eligible[l.weights.Weights[0].Variant] > 0 || l.eligible[standby.Variant] == 0 {

@@ -47,13 +47,14 @@ func (m *Manager) editVariants(tx store.Tx, service string, edit func(history)) 
 		return err
 	}
 	watched := slices.ContainsFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.FailingSuccessor != "" })
+	baked := h.Bake != nil
 	edit(history{h})
 	if watched {
 		if err := m.endOrphanedTrial(tx, service, history{h}); err != nil {
 			return err
 		}
 	}
-	return m.Records.PutVariantHistory(tx, service, h)
+	return m.saveHistory(tx, service, history{h}, baked)
 }
 
 func (h history) index(variant string) int {
@@ -159,7 +160,7 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 			return err
 		}
 	}
-	return m.editVariants(tx, spec.GetService(), func(h history) {
+	err := m.editVariants(tx, spec.GetService(), func(h history) {
 		stable := h.keep(spec.GetStableVariant())
 		canary := h.choose(spec.GetCanaryVariant())
 		stable.Outcome, stable.Served = promoted, served
@@ -185,6 +186,10 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 			}
 		}
 	})
+	if err != nil || outcome != promoted {
+		return err
+	}
+	return m.startBake(tx, r)
 }
 
 // Queue makes a variant wait for an automatic rollout.
@@ -201,9 +206,16 @@ func (m *Manager) Block(tx store.Tx, service, variant, reason string) error {
 	})
 }
 
-// Serve records the variants that an operator's weights give traffic to.
+// Serve records the variants that an operator's weights give traffic to. They also end a bake, and
+// the standby time of the variants that it kept.
 func (m *Manager) Serve(tx store.Tx, service string, variants []string) error {
-	return m.editVariants(tx, service, func(h history) { h.serve(variants) })
+	return m.editVariants(tx, service, func(h history) {
+		h.serve(variants)
+		if h.Bake != nil {
+			h.Bake = nil
+			h.endStandbys()
+		}
+	})
 }
 
 // HaveServed reports whether shares move traffic only to variants that have had all of it.

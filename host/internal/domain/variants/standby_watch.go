@@ -13,13 +13,14 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// WatchStandbys notes which successors are failing, and runs the standby trial. It returns the
-// service's alarm, if any, and the rollout's new record if the trial rolled it back.
+// WatchStandbys notes which successors are failing, and runs the bake or else the standby trial. It
+// returns the service's alarm, if any, and the rollout's new record after a rollback.
 func (m *Manager) WatchStandbys(tx store.Tx, service string, durability store.Durability) (alarm string, rolledBack *statev1.Rollout, err error) {
 	l, err := m.loadLineup(tx, service)
 	if err != nil {
 		return "", nil, err
 	}
+	wasFailing := l.bakingVariantFails()
 	for _, v := range l.Variants {
 		if v.Stage == retiring && (v.Outcome == promoted || v.StandbyMs > 0) {
 			err = m.watchSuccessors(tx, l, v)
@@ -29,6 +30,10 @@ func (m *Manager) WatchStandbys(tx store.Tx, service string, durability store.Du
 		}
 	}
 	alarm = l.alarm()
+	if l.Bake != nil {
+		routeAlarm, rolledBack, err := m.watchBake(tx, l, !wasFailing && l.bakingVariantFails(), durability)
+		return cmp.Or(alarm, routeAlarm), rolledBack, err
+	}
 	if err := m.Records.PutVariantHistory(tx, service, l.VariantHistory); err != nil {
 		return alarm, nil, err
 	}

@@ -92,7 +92,11 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 		st.State, st.Reason = donav1.VariantStatus_STATE_RETIRED, v.Reason
 	case l.onStandby(variant):
 		st.State, st.Outcome, st.Reason = donav1.VariantStatus_STATE_STANDBY, promoted, "replaced by "+strings.Join(serving, ", ")
-		if v.GetStage() == retiring && v.Blocker == "" {
+		switch {
+		case v.GetStage() != retiring, v.Blocker != "":
+		case l.awaitsVisitors(variant):
+			st.Reason += "; not retired yet: " + lifecycle.AwaitsVisitors
+		default:
 			st.RetireUnix = (cmp.Or(v.RetireMs, units.ToMS(tx.Now())+v.StandbyMs) + 999) / 1000
 		}
 	case v == nil && r.GetId() == "" && !slices.Contains(l.present, variant):

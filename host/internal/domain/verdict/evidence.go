@@ -165,6 +165,8 @@ func (in *Input) requestsLacking() uint64 {
 	switch {
 	case in.Plan.Spec.GetNoTraffic(), in.Step > in.Plan.evidenceStep() && !in.ControlSplit, in.rehearsalSuffices():
 		return 0
+	case in.leavesEvidenceToBake():
+		return 0
 	case in.ControlSplit:
 		served = min(served, inStep)
 	case in.starvesStable(), in.Fleet.StableDown, in.Traffic.stableHangs():
@@ -193,15 +195,10 @@ func (in *Input) TimeToPromotion() time.Duration {
 	measuring := p.comparisonDecides() && a.Requests > 0 && !in.FirstStepStarted.IsZero()
 	// Nothing tells when a suspicion will be settled, or when a first visitor will arrive.
 	suspects := a.Concern >= comparison.Likely || in.gathersEvidence() && in.investigates()
-	openEnded := suspects || in.canaryUntried()
+	waits := !in.leavesEvidenceToBake()
+	openEnded := suspects || waits && in.canaryUntried()
 	if !measuring || openEnded || in.hasSharedFault() {
 		return 0
-	}
-	// How long the canary takes, in the evidence step, to get n more of something.
-	elapsed := in.LastTick.Sub(in.FirstStepStarted).Seconds()
-	timeFor := func(n float64, seen uint64) time.Duration {
-		rate := float64(max(seen, 1)) / max(elapsed, 1) * float64(p.Step(evidenceStep).GetBasisPoints()) / units.FullShare
-		return time.Duration(n/rate) * time.Second
 	}
 	var left time.Duration
 	for step := in.Step; step < len(p.Steps); step++ {
@@ -209,12 +206,12 @@ func (in *Input) TimeToPromotion() time.Duration {
 		if step == in.Step {
 			duration, limit = in.TimeLeft, limit-in.Dwell
 		}
-		if step == evidenceStep && in.wantsMoreEvidence() {
-			wanted := max(timeFor(wantedRequests-float64(a.Compared), a.Requests), timeFor(wantedClients-float64(a.ComparedClients), a.Clients))
+		if step == evidenceStep && waits && in.wantsMoreEvidence() {
+			wanted := max(in.timeToGet(wantedRequests-float64(a.Compared), a.Requests), in.timeToGet(wantedClients-float64(a.ComparedClients), a.Clients))
 			duration = max(duration, min(wanted, limit))
 		}
-		if step == evidenceStep {
-			required := timeFor(float64(in.requestsLacking()), a.Requests)
+		if step == evidenceStep && waits {
+			required := in.timeToGet(float64(in.requestsLacking()), a.Requests)
 			if in.Rehearsal.Pages > 0 {
 				required = min(required, limit)
 			}
@@ -223,4 +220,13 @@ func (in *Input) TimeToPromotion() time.Duration {
 		left += duration
 	}
 	return max(left, time.Second)
+}
+
+// timeToGet is how long the canary takes, in the evidence step, to get n more of something of which
+// both variants have had seen.
+func (in *Input) timeToGet(n float64, seen uint64) time.Duration {
+	elapsed := in.LastTick.Sub(in.FirstStepStarted).Seconds()
+	share := float64(in.Plan.Step(in.Plan.evidenceStep()).GetBasisPoints()) / units.FullShare
+	rate := float64(max(seen, 1)) / max(elapsed, 1) * share
+	return time.Duration(n/rate) * time.Second
 }

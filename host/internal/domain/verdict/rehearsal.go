@@ -26,7 +26,7 @@ func (in *Input) rehearsalSuffices() bool {
 	if in.canaryUntried() {
 		limit *= concernFactor
 	}
-	return idle || in.Dwell >= limit
+	return idle || in.Dwell >= limit || in.leavesEvidenceToBake()
 }
 
 // canaryUntried reports whether a rehearsed canary may be promoted without a single request,

@@ -90,7 +90,7 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 		x.canaryAge = time.Since(s.firstCanary)
 		s.mu.Unlock()
 	}
-	x = s.responseOf(x, variant == canary)
+	x = s.responseOf(x, variant != stable) // later versions behave as the canary does
 	select {
 	case <-time.After(x.latency):
 	case <-req.Context().Done():

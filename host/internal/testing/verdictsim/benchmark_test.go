@@ -48,6 +48,8 @@ var rows = []struct {
 	{"0.1 rps, 8 clients", scenario{rate: 0.1, clients: 8}, 5},
 	{"real rate", scenario{}, 1},
 	{"real rate", scenario{rehearse: true}, 1},
+	{"real rate, and the next hour", scenario{rehearse: true, settings: withStandby}, 1},
+	{"real rate, and the next hour", scenario{rehearse: true, settings: withBake}, 1},
 }
 
 // At a real rate, stable serves for this long before the rollout. Other traces have 3 requests a minute.
@@ -70,6 +72,9 @@ func (y *tally) add(t *testing.T, s *simulation) {
 		limit = time.Hour
 	}
 	status, kind := s.replay(limit), s.release.kind
+	if spec := s.spec(); spec.Auto || spec.StandbySeconds != nil {
+		status = s.replayWhile(time.Hour, s.promotionStands)
+	}
 	kinds := []string{kind}
 	if s.release.total {
 		kinds = append(kinds, total)
@@ -91,7 +96,7 @@ func (y *tally) add(t *testing.T, s *simulation) {
 	case kind == good && status.State != rolledBack:
 		y.undecided++
 	}
-	t.Logf("right=%t %s: %s after %.0f s, %d requests and %d draws: %s", right, t.Name(), status.State, time.Since(s.started).Seconds(), s.canaryRequests, s.count("redraw"), status.Reason)
+	t.Logf("right=%t %s: %s after %.0f s, %d requests, %d harmed, and %d draws: %s", right, t.Name(), status.State, time.Since(s.started).Seconds(), s.canaryRequests, s.harmed, s.count("redraw"), status.Reason)
 }
 
 func (y *tally) String() string {
@@ -136,6 +141,9 @@ func TestBenchmark(t *testing.T) {
 			gate := c.gate
 			if c.rehearse {
 				gate += " with rehearsal"
+			}
+			if c.spec().GetBakeSeconds() > 0 {
+				gate += " and bake"
 			}
 			if c.rate == 0 {
 				c.rate, c.before = cmp.Or(realRates[trace.name], defaultRealRate), timeBeforeRealRate

@@ -69,6 +69,7 @@ type simulation struct {
 	firstCanary    time.Time
 	canaryRequests int // of visitors
 	harmed         int // requests of visitors that got a worse response than stable would have given
+	serverErrors   int // that visitors got
 	rehearsed      []*http.Request
 	copies         map[string]int // by URL: requests that reached a second variant
 	ownRandom      *rand.Rand     // for requests that Dodona sends
@@ -93,14 +94,7 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 			weights := &donav1.SetWeightsRequest{Service: web, Shares: []*donav1.VariantShare{{Variant: stable, BasisPoints: comparison.FullShare}}}
 			must(t, s.rollouts.SetWeights(t.Context(), "test", weights, func(store.ReadTx) error { return nil }))
 		}
-		for range 2 {
-			client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", "eu"), dona.WithLogger(slog.New(slog.DiscardHandler)))
-			must(t, err)
-			t.Cleanup(func() { _ = client.Close() })
-			proxy, err := client.Ingress(dona.IngressConfig{Service: web, Sticky: !c.notSticky, Transport: s})
-			must(t, cmp.Or(err, client.Service(web).Ready(t.Context())))
-			s.proxies = append(s.proxies, proxy)
-		}
+		s.startProxies()
 		if c.before > 0 {
 			s.started = time.Now().Add(c.before)
 			s.sendTraffic(c.before, func() bool { return true })
@@ -110,12 +104,31 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 	})
 }
 
+// startProxies sends the further requests through new proxies, which have learned nothing yet.
+func (s *simulation) startProxies() {
+	t := s.t
+	s.proxies = nil
+	for range 2 {
+		client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", "eu"), dona.WithLogger(slog.New(slog.DiscardHandler)))
+		must(t, err)
+		t.Cleanup(func() { _ = client.Close() })
+		proxy, err := client.Ingress(dona.IngressConfig{Service: web, Sticky: !s.notSticky, Transport: s})
+		must(t, cmp.Or(err, client.Service(web).Ready(t.Context())))
+		s.proxies = append(s.proxies, proxy)
+	}
+}
+
 func (s *simulation) start() {
 	if s.started = time.Now(); s.begin != nil {
 		s.begin(s)
 		return
 	}
-	must(s.t, s.rollouts.Start(s.t.Context(), "test", s.spec()))
+	spec := s.spec()
+	if spec.Auto { // the host already knows this canary, so only later variants start by themselves
+		spec.Auto = false
+		withStandby(spec)
+	}
+	must(s.t, s.rollouts.Start(s.t.Context(), "test", spec))
 }
 
 func (c scenario) spec() *donav1.StartRolloutRequest {
@@ -228,6 +241,9 @@ func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
 	s.mu.Lock()
 	if s.countsHarm && result.Endpoint.Variant == canary && s.harms(*x) {
 		s.harmed++
+	}
+	if response.Code >= http.StatusInternalServerError {
+		s.serverErrors++
 	}
 	if cookie, _, set := strings.Cut(response.Header().Get("Set-Cookie"), ";"); set {
 		s.cookies[x.client] = cookie

@@ -35,20 +35,34 @@ func (r *Reporter) Opinion(service, canary string, version uint64, o *donav1.Rou
 		if report.CanaryVariant != canary {
 			report.CanaryVariant, report.ConfigVersion, report.Opinions = canary, version, nil
 		}
-		at := slices.IndexFunc(report.Opinions, func(other *donav1.RouteOpinions) bool {
-			return other.Route == o.Route && other.Query == o.Query
-		})
-		if at < 0 {
-			report.Opinions = append(report.Opinions[:min(len(report.Opinions), maxRehearsalItems-1)], o)
-			return
-		}
-		total := report.Opinions[at]
-		total.Normal += o.Normal
-		total.Differed += o.Differed
-		total.Agreed += o.Agreed
-		total.StableFailed += o.StableFailed
-		total.Code = cmp.Or(o.Code, total.Code)
+		report.Opinions = addOpinion(report.Opinions, o)
 	})
+}
+
+// FallbackOpinion reports the fallback's response to a request that failed on a baking variant.
+func (r *Reporter) FallbackOpinion(service, variant string, o *donav1.RouteOpinions) {
+	r.editRehearsal(service, func(report *donav1.RehearsalReport) {
+		if report.BakingVariant != variant {
+			report.BakingVariant, report.FallbackOpinions = variant, nil
+		}
+		report.FallbackOpinions = addOpinion(report.FallbackOpinions, o)
+	})
+}
+
+func addOpinion(all []*donav1.RouteOpinions, o *donav1.RouteOpinions) []*donav1.RouteOpinions {
+	at := slices.IndexFunc(all, func(other *donav1.RouteOpinions) bool {
+		return other.Route == o.Route && other.Query == o.Query
+	})
+	if at < 0 {
+		return append(all[:min(len(all), maxRehearsalItems-1)], o)
+	}
+	total := all[at]
+	total.Normal += o.Normal
+	total.Differed += o.Differed
+	total.Agreed += o.Agreed
+	total.StableFailed += o.StableFailed
+	total.Code = cmp.Or(o.Code, total.Code)
+	return all
 }
 
 func (r *Reporter) editRehearsal(service string, edit func(*donav1.RehearsalReport)) {

@@ -1,10 +1,14 @@
 package registercmd
 
 import (
+	"errors"
+	"time"
+
 	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/safepath"
 )
@@ -14,6 +18,19 @@ func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&e.Rehearse, "rehearse", false, "set rehearse in the service's rollout settings, so that Dodona compares versions with its own safe GET requests")
 	flags.StringVar(&e.RehearseURL, "rehearse-url", "", "public `URL` of the site, for rehearsals before a proxy has seen a visitor")
 	flags.StringVar(&e.Explore, "explore", "", "links also rehearses the pages that the site links to, browser also opens them in Chromium, and none does neither; requires --rehearse")
+	flags.Func("bake", "promote a quiet site after its rehearsal, and keep the replaced version as a fallback until visitors have used the new one, for at most this `duration`; 0 turns it off; requires --rehearse", o.setBake)
+}
+
+func (o *options) setBake(value string) error {
+	d, err := time.ParseDuration(value)
+	if err != nil {
+		return errors.New("must be a duration, such as 24h")
+	}
+	if err := comparison.CheckBake(d); err != nil {
+		return err
+	}
+	o.Endpoint.BakeSeconds = new(uint32(d.Seconds()))
+	return nil
 }
 
 // applyDefaults lets --rehearse=false also cancel the defaults of the flags that require it.
@@ -24,6 +41,7 @@ func (o *options) applyDefaults(flags *pflag.FlagSet, defaults string) error {
 	}
 	if !e.Rehearse {
 		e.RehearseURL, e.Explore = own.RehearseURL, own.Explore
+		e.BakeSeconds = own.BakeSeconds
 	}
 	return nil
 }
@@ -42,6 +60,8 @@ func (o *options) checkRehearsal() error {
 		return cliapp.Usagef("--rehearse-url requires --rehearse")
 	case e.Explore != "":
 		return cliapp.Usagef("--explore requires --rehearse")
+	case e.BakeSeconds != nil && *e.BakeSeconds > 0:
+		return cliapp.Usagef("--bake requires --rehearse")
 	}
 	return nil
 }

@@ -1,0 +1,76 @@
+package service
+
+import (
+	"cmp"
+
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// routedWeights returns the weights for a snapshot, which a bake may change, and the settings of
+// that bake for proxies.
+func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights, *donav1.BakeSettings, error) {
+	weights, _, err := p.Weights(tx, service)
+	if err != nil || len(weights.Weights) == 0 {
+		return weights, nil, err
+	}
+	var template donav1.StartRolloutRequest
+	var history statev1.VariantHistory
+	_, templateErr := loadDerived(tx, templateKey(service), &template)
+	_, err = loadDerived(tx, variantsKey(service), &history)
+	if history.Bake != nil || bakes.Seconds(&template, &history) > 0 {
+		bakes.Route(service, weights, history.Bake)
+	}
+	return weights, bakes.Settings(history.Bake), cmp.Or(templateErr, err)
+}
+
+// noteBakeChange starts or stops the sampling that a bake requires, for the next template, which may be nil.
+func (p *Plane) noteBakeChange(tx store.Tx, service string, next *donav1.StartRolloutRequest) error {
+	history, err := p.VariantHistory(tx, service)
+	if err != nil {
+		return err
+	}
+	if next.GetBakeSeconds() > 0 && len(history.Synced) > 0 {
+		return refusal.Field("rollout.bake", bakes.NoOldVersion)
+	}
+	changed, err := calls.EnableBake(tx, service, bakes.Seconds(next, history) > 0)
+	if err != nil || !changed {
+		return err
+	}
+	return p.Republish(tx, service)
+}
+
+// registerBake records the bake setting of an endpoint. It is kept apart from the template, so that
+// a later version can change it, while a service file still overrides it.
+func (p *Plane) registerBake(tx store.Tx, service string, template *donav1.StartRolloutRequest, beat *donav1.EndpointHeartbeat) error {
+	if beat.BakeSeconds == nil || template.BakeSeconds != nil {
+		return nil
+	}
+	history, err := p.VariantHistory(tx, service)
+	if err != nil {
+		return err
+	}
+	history.RegisteredBakeSeconds = beat.GetBakeSeconds()
+	if err := p.PutVariantHistory(tx, service, history); err != nil {
+		return err
+	}
+	return p.noteBakeChange(tx, service, template)
+}
+
+// bakeWarnings reports a registered bake setting that the service's template does not allow.
+func bakeWarnings(tx store.ReadTx, service string, history *statev1.VariantHistory) ([]string, error) {
+	if history.GetRegisteredBakeSeconds() == 0 {
+		return nil, nil
+	}
+	var template donav1.StartRolloutRequest
+	_, err := loadDerived(tx, templateKey(service), &template)
+	missing := bakes.Obstacle(&template)
+	if err != nil || missing == "" || template.BakeSeconds != nil {
+		return nil, err
+	}
+	return []string{"dona run --bake has no effect, because the service's rollout settings lack " + missing}, nil
+}

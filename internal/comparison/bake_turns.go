@@ -1,0 +1,142 @@
+package comparison
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// A write cannot be copied, so the fallback gets a turn with all traffic until a visitor repeats it.
+// A success there proves nothing yet, because an outage may just have ended. The variant therefore
+// gets the traffic again, and has a fault if the route still fails on it.
+const (
+	// A turn outlasts the reports of the requests from before it.
+	minTurn = 3 * time.Second
+	maxTurn = time.Hour
+	// After a route has failed on both variants, its next turn waits this long for each earlier one.
+	sharedWait = 10 * time.Minute
+	maxTurns   = 8 // of a route
+)
+
+func (b Bake) turnsOf(route string) *statev1.RouteTurns {
+	hash := classify.RouteHash(route)
+	for _, t := range b.Turns {
+		if t.Route == hash {
+			return t
+		}
+	}
+	return nil
+}
+
+func (b Bake) addToTurns(call Call, now time.Time) {
+	t := b.turnsOf(call.Route)
+	symptom, page, _ := strings.Cut(t.GetDifference(), ":")
+	switch {
+	case t == nil:
+	case call.Canary && !call.Served():
+		afterTurn := t.StartedUnixMs == 0 && now.Add(-call.Latency).UnixMilli() >= t.CountsFromUnixMs
+		t.FailedAgain = t.FailedAgain || afterTurn
+	case !namesPage(page, call.Route, call.Sample.GetQuery()):
+	case call.Canary:
+		t.Worked = 0
+	case call.Served():
+		if t.StartedUnixMs != 0 && !t.Responded {
+			t.Worked++
+			t.Responded = true
+		}
+	case call.Symptom.String() == symptom:
+		b.noteShared(t, now)
+	}
+}
+
+// noteShared discards the evidence against a route that fails on the fallback too.
+func (b Bake) noteShared(t *statev1.RouteTurns, now time.Time) {
+	t.Shared, t.Responded, t.FailedAgain = true, true, false
+	t.Worked = 0
+	t.CountsFromUnixMs = now.Add(time.Duration(t.Count) * sharedWait).UnixMilli()
+	if l := b.Comparison.Ledger; l != nil {
+		l.Suspects = slices.DeleteFunc(l.Suspects, func(s *statev1.SuspectRoute) bool { return s.Route == t.Route })
+	}
+}
+
+// turnsConfirm requires more turns if a user's mistake or an unreliable dependency could explain them.
+func (b Bake) turnsConfirm(f finding) bool {
+	t, required := b.turnsOf(f.failed.GetRoute()), uint32(1)
+	if f.symptom != classify.Failure && !isLostRoute(f.failed) {
+		required++
+	}
+	if t.GetShared() {
+		required += 2
+	}
+	tested := t.GetDifference() == difference(f.symptom, f.failed.GetRoute())
+	return tested && t.FailedAgain && t.Worked >= required
+}
+
+// callsForTurn includes a write that one user keeps getting rejected, which only a turn can decide.
+func callsForTurn(f finding) bool {
+	rejectedWrite := isWrite(classify.Method(f.failed.GetRoute())) && ownFailures(f.failed) >= provingFailures
+	unusual := f.failed.GetCode() == "400" || !mayBeMistakes(f.failed)
+	return f.concern >= Likely || rejectedWrite && unusual
+}
+
+// StartTurn returns the fault for which the fallback must get the traffic now, if any.
+func (b Bake) StartTurn(now time.Time) Fault {
+	for _, f := range b.suspects() {
+		t := b.turnsOf(f.failed.GetRoute())
+		switch {
+		case !callsForTurn(f):
+			continue
+		case t == nil && len(b.Turns) < maxSuspects:
+			t = &statev1.RouteTurns{Route: classify.RouteHash(f.failed.GetRoute())}
+			b.Turns = append(b.Turns, t)
+		case !t.GetFailedAgain(), t.Count >= maxTurns:
+			continue
+		}
+		fault := b.faultOf(f)
+		if t.Difference != fault.Difference {
+			t.Worked = 0
+		}
+		t.Count++
+		t.Difference, t.StartedUnixMs = fault.Difference, now.UnixMilli()
+		t.Responded, t.FailedAgain = false, false
+		return fault
+	}
+	return Fault{}
+}
+
+// TurnResult explains why the running turn is over. It is empty while the turn must continue.
+func (b Bake) TurnResult(now time.Time) string {
+	at := slices.IndexFunc(b.Turns, func(t *statev1.RouteTurns) bool { return t.StartedUnixMs != 0 })
+	if at < 0 {
+		return "the evidence was lost"
+	}
+	t, fallback := b.Turns[at], b.Settings.GetFallback()
+	_, page, _ := strings.Cut(t.Difference, ":")
+	suspected := slices.ContainsFunc(b.suspects(), func(f finding) bool { return classify.RouteHash(f.failed.GetRoute()) == t.Route })
+	switch elapsed := now.Sub(time.UnixMilli(t.StartedUnixMs)).Abs(); {
+	case elapsed < minTurn:
+	case t.Responded && t.Worked > 0:
+		return fmt.Sprintf("%s works on %s; checking whether it still fails on %s", page, fallback, b.Settings.GetVariant())
+	case t.Responded:
+		return fmt.Sprintf("%s fails on %s too", page, fallback)
+	case !suspected:
+		return page + " has worked, or its difference was accepted"
+	case elapsed > maxTurn:
+		return fmt.Sprintf("no visitor has used %s on %s", page, fallback)
+	}
+	return ""
+}
+
+// EndTurn records that the variant has the traffic again.
+func (b Bake) EndTurn(now time.Time) {
+	for _, t := range b.Turns {
+		if t.StartedUnixMs != 0 {
+			t.StartedUnixMs = 0
+			t.CountsFromUnixMs = max(t.CountsFromUnixMs, now.UnixMilli())
+		}
+	}
+}
