@@ -55,7 +55,7 @@ var flagGroups = map[string][]helpGroup{
 	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona register": {{"Application", "variant address"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
-		{"Serving", "listen service sites sticky no-via cache-dir"},
+		{"Serving", "listen service sites sticky compress no-via cache-dir"},
 		{"HTTPS", "domain acme-dir acme-email acme-url redirect-listen tls-cert tls-key"},
 		{"Routing and targeting", "unit-header unit-cookie attribute-header attribute-cookie sticky-replica region zone caller join"},
 		{"Clients", "trusted-proxy client-timeout max-body-bytes buffer-request-bytes max-connections max-requests"},

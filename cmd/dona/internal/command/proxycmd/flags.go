@@ -75,6 +75,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
 	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
+	fs.BoolVar(&c.Compress, "compress", false, "compress text responses with zstd or gzip; recommended for websites")
 	fs.BoolVar(&c.NoVia, "no-via", false, "do not add a Via header to requests; recommended, because it stops nginx from compressing responses")
 	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "set a cookie that keeps a browser's pages and their assets on one variant and replica; use it for websites")
 	fs.BoolVar(&f.stickyReplica, "sticky-replica", true, "with --sticky, also keep a visitor on one replica of its variant")

@@ -79,6 +79,9 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 		r = &stream.request
 	}
 	router.Forward(w, r, &w.result)
+	if w.compressor != nil && w.compressor.end() != nil {
+		panic(http.ErrAbortHandler)
+	}
 	w.complete = true
 }
 
@@ -117,6 +120,8 @@ type response struct {
 	fromMonitor bool  // a scrape or a probe of a joined listener
 	headerBytes int64 // counted in Server.headerBytes
 
+	compressor *compressor // nil if the body is forwarded unchanged
+
 	result   dona.IngressResult
 	status   int
 	bytes    int64
@@ -141,6 +146,13 @@ func (w *response) WriteHeader(status int) {
 		if w.server.stopping.Load() || w.server.membership.withdrawn() || w.request.ProtoMajor == 1 && (w.uploading() || w.ambiguous()) {
 			h.Set("Connection", "close")
 		}
+		if w.server.config.Compress && !w.grpc {
+			w.compressor = newCompressor(w)
+		}
+		if w.compressor != nil {
+			w.compressor.begin()
+			return
+		}
 	}
 	w.ResponseWriter.WriteHeader(status)
 }
@@ -157,6 +169,14 @@ func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 func (w *response) uploading() bool { return w.upload != nil && !w.upload.complete.Load() }
 
 func (w *response) Write(p []byte) (int, error) {
+	if w.compressor != nil {
+		return w.compressor.Write(p)
+	}
+	return w.send(p)
+}
+
+// send writes to the client.
+func (w *response) send(p []byte) (int, error) {
 	w.limitWrite(true)
 	n, err := w.ResponseWriter.Write(p)
 	if w.bytes += int64(n); w.limited && !w.sentAll() { // otherwise finish would set it again
@@ -172,6 +192,9 @@ func (w *response) sentAll() bool {
 }
 
 func (w *response) FlushError() error {
+	if w.compressor != nil {
+		w.compressor.stopCollecting()
+	}
 	w.limitWrite(true)
 	defer w.limitWrite(false)
 	return http.NewResponseController(w.ResponseWriter).Flush()
@@ -215,6 +238,9 @@ func (w *response) grpcStatus() string {
 func (w *response) finish() {
 	s, result := w.server, &w.result
 	defer s.inFlight.Add(-1)
+	if w.compressor != nil {
+		w.compressor.release()
+	}
 	if w.headerBytes > 0 {
 		s.headerBytes.Add(-w.headerBytes)
 	}

@@ -30,6 +30,9 @@ func (s *Server) rewrite(p *httputil.ProxyRequest) {
 			delete(out, "Via")
 		}
 	}
+	if s.config.Compress {
+		restoreTags(out)
+	}
 	if ids := out[requestIDHeader]; len(ids) == 0 || ids[0] == "" {
 		ids = []string{newRequestID()}
 		in[requestIDHeader], out[requestIDHeader] = ids, ids // the access log reads the inbound request

@@ -45,6 +45,7 @@ type Config struct {
 	ACME           *autotls.Manager // nil = no automatic certificates
 	Sites          string           // a file of package sitefile, which is reloaded on change; optional
 	NoVia          bool             // do not add this proxy to the Via header
+	Compress       bool             // compress text responses with zstd or gzip
 
 	MaxConnections  int           // required
 	MaxRequests     int64         // in flight; 0 = unlimited
@@ -71,6 +72,8 @@ type Server struct {
 
 	members    map[string]*Server // the servers of Join, by service
 	membership *membership        // nil unless this is one of them
+
+	collectedBytes atomic.Int64 // of the bodies that are compressed in one step
 
 	inFlight    atomic.Int64
 	headerBytes atomic.Int64 // of the HTTP/2 requests in flight
