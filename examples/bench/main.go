@@ -77,6 +77,7 @@ var jobs = append([]job{
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
 	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
+	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
 	{"rehearsal", "dona proxy with and without remembering pages, 1 KiB responses", only(rehearsalJob), false},
 	{"verdict", "the verdicts of each gate on uneven traffic", verdictJob, false},
 	{"rollout", "simulated rollouts with declared routes", rolloutJob, false},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -98,6 +99,8 @@ func (s *proxySetup) startRollout(client *dona.Client) (err error) {
 	if s.generated {
 		directives = "default_type text/html; add_header " + originHeader + " $server_port;"
 	}
+	// break skips the fixed response.
+	directives += s.ifPage("root page; types { text/css css; text/javascript js; application/json json; } break;")
 	s.origins, err = s.startOrigins(client, s.service, directives)
 	if err != nil {
 		return err
@@ -123,23 +126,44 @@ func (s proxySetup) checkRollout() error {
 	return nil
 }
 
-// rows starts every proxy, measures each load, and stops the proxies again.
-func (s proxySetup) rows(loads []proxyLoad) (rows []row, err error) {
+// startProxies starts every proxy, and waits until probe succeeds for it.
+func (s proxySetup) startProxies(probe func(*contender) error) (err error) {
 	s.proxies = s.contenders()
 	for _, p := range s.proxies {
 		if p.address, err = loopback.Free(); err != nil {
-			return nil, err
+			return err
 		}
 		if p.pid, p.stop, err = p.start(p.address); err != nil {
-			return nil, err
-		}
-		defer s.halt(p)
-		if err := s.until(p.name+" to respond", func() error {
-			_, err := loads[0].cpuPerRequest(p.pid, s.url(p))
 			return err
-		}); err != nil {
-			return nil, err
 		}
+		if err := s.until(p.name+" to respond", func() error { return probe(p) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitRehearsal waits until both variants get visitors, and returns one of each.
+func (s proxySetup) awaitRehearsal() (visitors [][]string, err error) {
+	err = s.until("the rehearsal to pass", func() (err error) {
+		time.Sleep(time.Second) // each attempt opens 100 connections
+		visitors, err = returningVisitors(s.url(s.proxies[0]))
+		return err
+	})
+	return visitors, err
+}
+
+// rows starts every proxy, measures each load, and stops the proxies again.
+func (s proxySetup) rows(loads []proxyLoad) (rows []row, err error) {
+	err = s.startProxies(func(p *contender) error {
+		_, err := loads[0].cpuPerRequest(p.pid, s.url(p))
+		return err
+	})
+	for _, p := range s.proxies {
+		defer s.halt(p)
+	}
+	if err != nil {
+		return nil, err
 	}
 	for _, load := range loads {
 		measured, err := s.cpuRows(load)
@@ -149,7 +173,7 @@ func (s proxySetup) rows(loads []proxyLoad) (rows []row, err error) {
 		rows = append(rows, measured...)
 	}
 	if s.cert == "" {
-		memory, err := s.memoryRows()
+		memory, err := s.memoryRows("peak RSS, 1,000 connections")
 		if err != nil {
 			return nil, err
 		}
@@ -161,11 +185,8 @@ func (s proxySetup) rows(loads []proxyLoad) (rows []row, err error) {
 // cpuRows compares the CPU time with that of each peer, and its two parts with those of the first.
 func (s proxySetup) cpuRows(load proxyLoad) ([]row, error) {
 	if s.generated {
-		err := s.until("the rehearsal to pass", func() (err error) {
-			load.visitors, err = returningVisitors(s.url(s.proxies[0]))
-			return err
-		})
-		if err != nil {
+		var err error
+		if load.visitors, err = s.awaitRehearsal(); err != nil {
 			return nil, err
 		}
 	}
@@ -192,7 +213,7 @@ func (s proxySetup) cpuRows(load proxyLoad) ([]row, error) {
 	), nil
 }
 
-func (s proxySetup) memoryRows() ([]row, error) {
+func (s proxySetup) memoryRows(name string) ([]row, error) {
 	var memory []float64
 	for _, p := range s.proxies {
 		peak, err := procBytes(p.pid, "status", "VmHWM:")
@@ -201,7 +222,7 @@ func (s proxySetup) memoryRows() ([]row, error) {
 		}
 		memory = append(memory, peak/1e6)
 	}
-	return s.compare("peak RSS, 1,000 connections", "MB", memory), nil
+	return s.compare(name, "MB", memory), nil
 }
 
 // compare has a row for each figure but the first, which is Dodona's.

@@ -23,6 +23,7 @@ type proxySetup struct {
 	origins   []string
 	cert      string // path of the listener's certificate, whose key is at cert+".key"; empty = plaintext
 	generated bool   // dona proxy and the rollout have the settings of dona setup
+	page      bool   // the origins serve the files of writePage, and the proxies compress
 }
 
 var earlierDona = flag.String("dona", "", "proxy: compare with this dona program, such as an earlier release, instead of the other proxies")
@@ -31,6 +32,9 @@ func (s proxySetup) contenders() []*contender {
 	ours := &contender{name: "dona proxy", start: func(address string) (int, func(), error) { return s.dona("dona", s.dir+"/dona", address) }}
 	if *earlierDona != "" {
 		return []*contender{ours, {name: "the other dona proxy", start: func(address string) (int, func(), error) { return s.dona("other", *earlierDona, address) }}}
+	}
+	if s.page {
+		return []*contender{ours, {name: caddyPeer, start: s.caddy}, {name: "nginx, gzip level 4", start: s.nginx}}
 	}
 	return []*contender{
 		ours,
@@ -53,6 +57,13 @@ func (s proxySetup) ifTLS(config string) string {
 	return config
 }
 
+func (s proxySetup) ifPage(config string) string {
+	if !s.page {
+		return ""
+	}
+	return config
+}
+
 func (s proxySetup) dona(name, program, address string) (int, func(), error) {
 	args := []string{"proxy", "--host", s.host, "--listen", address, "--service", s.service, "--metrics-listen", "127.0.0.1:0"}
 	if s.cert != "" {
@@ -61,6 +72,9 @@ func (s proxySetup) dona(name, program, address string) (int, func(), error) {
 	if s.generated {
 		args = append(args, "--sticky", "--no-via", "--max-requests", "10000")
 	}
+	if s.page {
+		args = append(args, "--compress")
+	}
 	return s.program(name, program, args...)
 }
 
@@ -68,6 +82,7 @@ func (s proxySetup) nginx(address string) (int, func(), error) {
 	return s.startNginx("nginx", fmt.Sprintf(`upstream origin { server %s; server %s; keepalive 2048; keepalive_requests 100000000; }
 server {
 	listen %s backlog=4096 %s;
+	%s
 	location / {
 		proxy_pass http://origin;
 		proxy_http_version 1.1;
@@ -77,7 +92,8 @@ server {
 		proxy_set_header X-Forwarded-Proto $scheme;
 	}
 }`, s.origins[0], s.origins[1], address,
-		s.ifTLS(fmt.Sprintf("ssl http2; ssl_protocols TLSv1.3; ssl_certificate %s; ssl_certificate_key %[1]s.key", s.cert))))
+		s.ifTLS(fmt.Sprintf("ssl http2; ssl_protocols TLSv1.3; ssl_certificate %s; ssl_certificate_key %[1]s.key", s.cert)),
+		s.ifPage("gzip on; gzip_comp_level 4; gzip_vary on; gzip_types text/css text/javascript application/json; proxy_buffers 64 32k;")))
 }
 
 func (s proxySetup) haproxy(address string) (int, func(), error) {
@@ -113,13 +129,14 @@ func (s proxySetup) caddy(address string) (int, func(), error) {
 http%s://:%s {
 	bind %s
 	%s
+	%s
 	reverse_proxy %s %s {
 		transport http {
 			keepalive_idle_conns_per_host 1024
 		}
 	}
 }
-`, s.dir, s.ifTLS("s"), port, host, s.ifTLS("tls "+s.cert+" "+s.cert+".key"), s.origins[0], s.origins[1]),
+`, s.dir, s.ifTLS("s"), port, host, s.ifTLS("tls "+s.cert+" "+s.cert+".key"), s.ifPage("encode zstd gzip"), s.origins[0], s.origins[1]),
 		"env", "XDG_DATA_HOME="+s.dir, "caddy", "run", "--config", s.dir+"/Caddyfile")
 }
 
