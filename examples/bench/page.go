@@ -35,7 +35,7 @@ func pageJob() ([]row, error) {
 		return nil, err
 	}
 	err = site.startProxies(func(p *contender) error {
-		_, err := pageVisit{url: site.url(p), encodings: "identity", want: files}.load()
+		_, err := pageVisit{address: p.address, encodings: "identity", want: files}.load()
 		return err
 	})
 	if err != nil {
@@ -76,7 +76,7 @@ func (s proxySetup) pageRows(suffix, encodings string, files map[string][]byte) 
 	} {
 		var sides []func() (float64, error)
 		for _, p := range s.proxies {
-			visit := pageVisit{url: s.url(p), encodings: encodings}
+			visit := pageVisit{address: p.address, encodings: encodings}
 			sides = append(sides, func() (float64, error) { return m.measure(visit, p.pid) })
 		}
 		figures, err := turns(pageRounds, sides...)

@@ -19,7 +19,7 @@ import (
 
 // pageVisit loads the page as a browser with an empty cache does, on a new HTTP/2 connection.
 type pageVisit struct {
-	url       string
+	address   string
 	encodings string
 	slowLink  bool
 	want      map[string][]byte // if set, the bodies are decoded and compared
@@ -38,12 +38,16 @@ func (v pageVisit) load() (int64, error) {
 	if v.slowLink {
 		transport.DialContext = dialSlowLink
 	}
-	defer transport.CloseIdleConnections()
+	conn, err := transport.NewClientConn(context.Background(), "https", v.address)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = conn.Close() }()
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		return 0, err
 	}
-	client := &http.Client{Transport: transport, Jar: jar, Timeout: startLimit}
+	client := &http.Client{Transport: conn, Jar: jar, Timeout: startLimit}
 	var size atomic.Int64
 	for _, names := range pageSteps {
 		err := spread(len(names), 0, func(i int) error {
@@ -59,7 +63,7 @@ func (v pageVisit) load() (int64, error) {
 }
 
 func (v pageVisit) fetch(client *http.Client, name string) ([]byte, error) {
-	req, err := http.NewRequest(http.MethodGet, v.url+name, nil)
+	req, err := http.NewRequest(http.MethodGet, "https://"+v.address+"/"+name, nil)
 	if err != nil {
 		return nil, err
 	}
