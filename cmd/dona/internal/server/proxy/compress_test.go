@@ -58,12 +58,12 @@ type encodingClient struct {
 	transport *http.Transport
 }
 
-func newEncodingClient(t *testing.T, p *process, version int) encodingClient {
+func newEncodingClient(t *testing.T, address string, version int) encodingClient {
 	transport := &http.Transport{DisableCompression: true, Protocols: new(http.Protocols)}
 	transport.Protocols.SetHTTP1(version == 1)
 	transport.Protocols.SetUnencryptedHTTP2(version == 2)
 	t.Cleanup(transport.CloseIdleConnections)
-	return encodingClient{t, p.Listen, transport}
+	return encodingClient{t, address, transport}
 }
 
 // encodedResponse is closed when its test ends.
@@ -112,7 +112,7 @@ func TestCompression(t *testing.T) {
 	_, p := proxyTo(t, serveArticle, "--compress")
 	for version := 1; version <= 2; version++ {
 		t.Run(fmt.Sprint("HTTP", version), func(t *testing.T) {
-			c := newEncodingClient(t, p, version)
+			c := newEncodingClient(t, p.Listen, version)
 			checkCompressedHeaders(t, c)
 			checkCompressedStreams(t, c)
 		})
