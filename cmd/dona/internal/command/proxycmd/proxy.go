@@ -34,7 +34,7 @@ func Command(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "proxy --listen ADDR [--service SERVICE]",
 		Short: "Run a reverse proxy for one service or for the ingress rules",
-		Example: `  dona proxy --listen 127.0.0.1:8080 --service web --sticky --no-via
+		Example: `  dona proxy --listen 127.0.0.1:8080 --service web --sticky --compress --no-via
   dona proxy --listen :443 --redirect-listen :80 --domain example.com --acme-dir ./acme
   dona proxy --listen :443 --tls-cert cert.pem --tls-key key.pem --identity ./edge`,
 		Long: `The proxy forwards HTTP/1.1, HTTP/2, gRPC and WebSocket traffic. It applies rollouts,
