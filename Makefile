@@ -211,7 +211,7 @@ fuzz-short: ## run each fuzz target for 20 seconds
 .PHONY: bench
 bench: ## run the benchmarks and update docs/contributing/benchmarks.md; JOB=NAME runs one, with options in ARGS
 ifneq ($(JOB),verdict)
-	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,caddy h2load haproxy nginx traefik wrk)
+	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,caddy h2load haproxy nginx npm traefik wrk)
 endif
 	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/contributing/benchmarks.md $(ARGS)
 

@@ -45,6 +45,7 @@ func (c Call) IsWrite() bool { return isWrite(classify.Method(c.Route)) }
 func (b Bake) Add(call Call, now time.Time) {
 	r := b.recorder()
 	b.addToTurns(call, now)
+	b.countOtherRequest(call)
 	if call.Canary {
 		b.addToPairs(call)
 	}
@@ -83,13 +84,17 @@ func (b Bake) suspects() (all []finding) {
 			all = append(all, f)
 		}
 	}
-	return all
+	return append(all, b.deadLinks()...)
 }
 
 func (b Bake) faultOf(f finding) Fault {
-	variant, fallback := b.Settings.GetVariant(), b.Settings.GetFallback()
-	detail, _ := f.describeFailedRoute(nil, variant, fallback)
-	return Fault{Difference: difference(f.symptom, f.failed.GetRoute()), Detail: detail}
+	fault := Fault{Difference: difference(f.symptom, f.failed.GetRoute())}
+	if f.kind == deadLink {
+		fault.Detail = b.describeDeadLink(f.failed)
+	} else {
+		fault.Detail, _ = f.describeFailedRoute(nil, b.Settings.GetVariant(), b.Settings.GetFallback())
+	}
+	return fault
 }
 
 // ProvenFault returns a fault that the fallback does not have.

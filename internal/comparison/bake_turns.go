@@ -32,6 +32,16 @@ func (b Bake) turnsOf(route string) *statev1.RouteTurns {
 	return nil
 }
 
+// runningTurn returns nil if the variant has the traffic.
+func (b Bake) runningTurn() *statev1.RouteTurns {
+	for _, t := range b.Turns {
+		if t.StartedUnixMs != 0 {
+			return t
+		}
+	}
+	return nil
+}
+
 func (b Bake) addToTurns(call Call, now time.Time) {
 	t := b.turnsOf(call.Route)
 	symptom, page, _ := strings.Cut(t.GetDifference(), ":")
@@ -48,6 +58,7 @@ func (b Bake) addToTurns(call Call, now time.Time) {
 			t.Worked++
 			t.Responded = true
 		}
+	case t.DeadLink && now.UnixMilli()-t.StartedUnixMs < minTurn.Milliseconds(): // its page may be from the variant
 	case call.Symptom.String() == symptom:
 		b.noteShared(t, now)
 	}
@@ -66,7 +77,7 @@ func (b Bake) noteShared(t *statev1.RouteTurns, now time.Time) {
 // turnsConfirm requires more turns if a user's mistake or an unreliable dependency could explain them.
 func (b Bake) turnsConfirm(f finding) bool {
 	t, required := b.turnsOf(f.failed.GetRoute()), uint32(1)
-	if f.symptom != classify.Failure && !isLostRoute(f.failed) {
+	if f.kind == deadLink || f.symptom != classify.Failure && !isLostRoute(f.failed) {
 		required++
 	}
 	if t.GetShared() {
@@ -103,6 +114,8 @@ func (b Bake) StartTurn(now time.Time) Fault {
 		t.Count++
 		t.Difference, t.StartedUnixMs = fault.Difference, now.UnixMilli()
 		t.Responded, t.FailedAgain = false, false
+		t.DeadLink = f.kind == deadLink
+		t.OtherRequests = 0
 		return fault
 	}
 	return Fault{}
@@ -110,17 +123,16 @@ func (b Bake) StartTurn(now time.Time) Fault {
 
 // TurnResult explains why the running turn is over. It is empty while the turn must continue.
 func (b Bake) TurnResult(now time.Time) string {
-	at := slices.IndexFunc(b.Turns, func(t *statev1.RouteTurns) bool { return t.StartedUnixMs != 0 })
-	if at < 0 {
+	t, fallback := b.runningTurn(), b.Settings.GetFallback()
+	if t == nil {
 		return "the evidence was lost"
 	}
-	t, fallback := b.Turns[at], b.Settings.GetFallback()
 	_, page, _ := strings.Cut(t.Difference, ":")
 	suspected := slices.ContainsFunc(b.suspects(), func(f finding) bool { return classify.RouteHash(f.failed.GetRoute()) == t.Route })
 	switch elapsed := now.Sub(time.UnixMilli(t.StartedUnixMs)).Abs(); {
 	case elapsed < minTurn:
 	case t.Responded && t.Worked > 0:
-		return fmt.Sprintf("%s works on %s; checking whether it still fails on %s", page, fallback, b.Settings.GetVariant())
+		return fmt.Sprintf("%s did not fail on %s; checking whether it still fails on %s", page, fallback, b.Settings.GetVariant())
 	case t.Responded:
 		return fmt.Sprintf("%s fails on %s too", page, fallback)
 	case !suspected:
@@ -133,10 +145,8 @@ func (b Bake) TurnResult(now time.Time) string {
 
 // EndTurn records that the variant has the traffic again.
 func (b Bake) EndTurn(now time.Time) {
-	for _, t := range b.Turns {
-		if t.StartedUnixMs != 0 {
-			t.StartedUnixMs = 0
-			t.CountsFromUnixMs = max(t.CountsFromUnixMs, now.UnixMilli())
-		}
+	if t := b.runningTurn(); t != nil {
+		t.StartedUnixMs = 0
+		t.CountsFromUnixMs = max(t.CountsFromUnixMs, now.UnixMilli())
 	}
 }

@@ -78,6 +78,8 @@ const (
 	fewNormalResponses
 	differingPairs
 	onlyFailed
+	// deadLink is a route that has worked on neither a baking variant nor its fallback.
+	deadLink
 	afterMoves // the traffic's Canary is the visitors who changed variant, and Stable the others
 )
 

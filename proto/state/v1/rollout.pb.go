@@ -1957,6 +1957,7 @@ type BakeEvidence struct {
 	Rates                *StandbyTrial           `protobuf:"bytes,10,opt,name=rates,proto3" json:"rates,omitempty"`                                            // the variant's reads and the fallback's second opinions, since a failure
 	FailureLimit         float64                 `protobuf:"fixed64,11,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`        // below this rate, those counts are discarded
 	DifferedUnixMs       int64                   `protobuf:"varint,12,opt,name=differed_unix_ms,json=differedUnixMs,proto3" json:"differed_unix_ms,omitempty"` // the latest second opinion in which the fallback succeeded
+	UsualNotFound        float64                 `protobuf:"fixed64,13,opt,name=usual_not_found,json=usualNotFound,proto3" json:"usual_not_found,omitempty"`   // the share of such responses before the promotion
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -2075,6 +2076,13 @@ func (x *BakeEvidence) GetDifferedUnixMs() int64 {
 	return 0
 }
 
+func (x *BakeEvidence) GetUsualNotFound() float64 {
+	if x != nil {
+		return x.UsualNotFound
+	}
+	return 0
+}
+
 // The second opinions on a page since it last worked on the baking variant.
 type PairRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2156,6 +2164,8 @@ type RouteTurns struct {
 	Responded        bool                   `protobuf:"varint,7,opt,name=responded,proto3" json:"responded,omitempty"`                                           // the fallback, in the running turn
 	CountsFromUnixMs int64                  `protobuf:"varint,8,opt,name=counts_from_unix_ms,json=countsFromUnixMs,proto3" json:"counts_from_unix_ms,omitempty"` // earlier requests do not set failed_again
 	FailedAgain      bool                   `protobuf:"varint,9,opt,name=failed_again,json=failedAgain,proto3" json:"failed_again,omitempty"`                    // on the baking variant, since the latest turn
+	DeadLink         bool                   `protobuf:"varint,10,opt,name=dead_link,json=deadLink,proto3" json:"dead_link,omitempty"`                            // neither variant has the route, so it works if visitors stop requesting it
+	OtherRequests    uint32                 `protobuf:"varint,11,opt,name=other_requests,json=otherRequests,proto3" json:"other_requests,omitempty"`             // of users, to the fallback in the running turn
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2251,6 +2261,20 @@ func (x *RouteTurns) GetFailedAgain() bool {
 		return x.FailedAgain
 	}
 	return false
+}
+
+func (x *RouteTurns) GetDeadLink() bool {
+	if x != nil {
+		return x.DeadLink
+	}
+	return false
+}
+
+func (x *RouteTurns) GetOtherRequests() uint32 {
+	if x != nil {
+		return x.OtherRequests
+	}
+	return 0
 }
 
 type StandbyTrial_Calls struct {
@@ -2531,7 +2555,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x05write\x18\x03 \x01(\bR\x05write\x12\x1c\n" +
 	"\tanonymous\x18\x04 \x01(\bR\tanonymous\x12\x12\n" +
 	"\x04uses\x18\x05 \x01(\x02R\x04uses\x12\x1b\n" +
-	"\tused_unix\x18\x06 \x01(\x03R\busedUnix\"\xb2\x04\n" +
+	"\tused_unix\x18\x06 \x01(\x03R\busedUnix\"\xda\x04\n" +
 	"\fBakeEvidence\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12(\n" +
@@ -2547,13 +2571,14 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x05rates\x18\n" +
 	" \x01(\v2\x16.state.v1.StandbyTrialR\x05rates\x12#\n" +
 	"\rfailure_limit\x18\v \x01(\x01R\ffailureLimit\x12(\n" +
-	"\x10differed_unix_ms\x18\f \x01(\x03R\x0edifferedUnixMs\"\x9b\x01\n" +
+	"\x10differed_unix_ms\x18\f \x01(\x03R\x0edifferedUnixMs\x12&\n" +
+	"\x0fusual_not_found\x18\r \x01(\x01R\rusualNotFound\"\x9b\x01\n" +
 	"\aPairRun\x12,\n" +
 	"\x05pairs\x18\x01 \x01(\v2\x16.dona.v1.RouteOpinionsR\x05pairs\x12\"\n" +
 	"\rfirst_unix_ms\x18\x02 \x01(\x03R\vfirstUnixMs\x12 \n" +
 	"\flast_unix_ms\x18\x03 \x01(\x03R\n" +
 	"lastUnixMs\x12\x1c\n" +
-	"\tanonymous\x18\x04 \x01(\bR\tanonymous\"\xa0\x02\n" +
+	"\tanonymous\x18\x04 \x01(\bR\tanonymous\"\xe4\x02\n" +
 	"\n" +
 	"RouteTurns\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\aR\x05route\x12\x1e\n" +
@@ -2566,7 +2591,10 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x0fstarted_unix_ms\x18\x06 \x01(\x03R\rstartedUnixMs\x12\x1c\n" +
 	"\tresponded\x18\a \x01(\bR\tresponded\x12-\n" +
 	"\x13counts_from_unix_ms\x18\b \x01(\x03R\x10countsFromUnixMs\x12!\n" +
-	"\ffailed_again\x18\t \x01(\bR\vfailedAgainB\x96\x01\n" +
+	"\ffailed_again\x18\t \x01(\bR\vfailedAgain\x12\x1b\n" +
+	"\tdead_link\x18\n" +
+	" \x01(\bR\bdeadLink\x12%\n" +
+	"\x0eother_requests\x18\v \x01(\rR\rotherRequestsB\x96\x01\n" +
 	"\fcom.state.v1B\fRolloutProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (

@@ -60,8 +60,9 @@ func StartBake(record *statev1.BakeCalls, settings *donav1.BakeSettings, r *stat
 	limit := verdict.PlanOf(r.GetSpec()).FailureLimit(&statev1.StepCounts{Stable: r.GetUsual()}, false)
 	record.Evidence = &statev1.BakeEvidence{
 		Spec: r.GetSpec(), Usual: usual, Unused: slices.Clone(usual), FailureLimit: limit,
-		UsualUnknown: unsampled || !record.Enabled || wall.Unix() < record.CompleteUnix,
-		Comparison:   comparison.NewRecorder(nil).ComparisonState,
+		UsualUnknown:  unsampled || !record.Enabled || wall.Unix() < record.CompleteUnix,
+		UsualNotFound: verdict.NotFoundRate(r.GetUsual()),
+		Comparison:    comparison.NewRecorder(nil).ComparisonState,
 	}
 	UpdateBake(record.Evidence, settings)
 }

@@ -49,6 +49,12 @@ func DiscardsBakeRates(e *statev1.BakeEvidence) bool {
 	return rare || shared
 }
 
+// NotFoundRate returns the share of such responses among a variant's usual calls.
+func NotFoundRate(usual *statev1.Histogram) float64 {
+	p, _ := newProbe(classify.NotFound, usual, nil)
+	return p.usual
+}
+
 // BakeFault returns a proven fault of a baking variant, if it has one.
 func BakeFault(e *statev1.BakeEvidence) comparison.Fault {
 	if fault := (comparison.Bake{BakeEvidence: e}).ProvenFault(); fault.Detail != "" {

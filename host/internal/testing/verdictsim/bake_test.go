@@ -246,12 +246,14 @@ func TestAcceptAfterABake(t *testing.T) {
 }
 
 func TestLateFaultWithoutSecondOpinions(t *testing.T) {
-	atNight(t, team(4, 4, func(*exchange) {}), func(t *testing.T, s *simulation) {
-		s.releaseNext("v3")
+	site := smallSite(team(4, 4, func(*exchange) {}), 1)
+	site.settings = withBake
+	site.run(t, func(_ *testing.T, s *simulation) {
+		s.awaitPromotion(canary)
 		s.rate = 5
 		s.sendTraffic(time.Minute, always)
 		s.release.respond = onCanary(func(x *exchange) { x.failIf(x.path == savePath) })
-		s.expectReturn(2*time.Minute, "v3", "POST")
+		s.expectReturn(2*time.Minute, canary, "POST")
 	})
 }
 
@@ -271,4 +273,25 @@ func TestBrokenFallbackLosesItsTurn(t *testing.T) {
 			t.Errorf("the fallback got %d requests, want 1 to 5", n)
 		}
 	})
+}
+
+func TestDeadLinksInABake(t *testing.T) {
+	for name, links := range map[string]map[string]string{
+		"in the new version": downloads,
+		"in the content":     {stable: downloads[canary], canary: downloads[canary]},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atNight(t, team(4, 4, lacksCanaryDownload), func(_ *testing.T, s *simulation) {
+				s.release = team(4, 0, lacksCanaryDownload)
+				s.release.links = links
+				if links[stable] != links[canary] {
+					s.expectReturn(20*time.Minute, canary, "returned 404 .* only while v2 serves")
+					return
+				}
+				s.sendTraffic(30*time.Minute, always)
+				s.expect(0, promoted, "")
+				s.expectBake("1 of 6 usual routes not used yet, including 1 write; v1 is the fallback")
+			})
+		})
+	}
 }
