@@ -22,8 +22,8 @@ const (
 	// A night outlasts the default standby time.
 	nightLength = 10*time.Minute + 30*time.Second
 
-	maxBakeViews, maxFailedSaves = 10, 6
-	groupForm                    = "/admin/auth/group/add/"
+	maxBakeViews = 10
+	groupForm    = "/admin/auth/group/add/"
 )
 
 var (
