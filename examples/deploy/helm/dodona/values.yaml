@@ -99,6 +99,9 @@ controller:
 proxy:
   enabled: false
   replicas: 2
+  # The addresses or CIDR ranges of your ingress controller, whose X-Forwarded-* headers are
+  # believed. Without them, all visitors behind one ingress pod have the same address.
+  trustedProxies: []
   # Recommended, because nginx does not compress the response to a request with a Via header:
   #   args: [--no-via]
   # The service name in its identity, for sharing rules.

@@ -62,7 +62,7 @@ func (m *membership) unused() bool { return m.withdrawn() && !m.requested.within
 func (s *Server) Join(service string, l *net.TCPListener) (err error) {
 	member := &Server{client: s.client, metrics: s.metrics, warnings: s.warnings, membership: &membership{listener: l}, config: Config{
 		MaxConnections: s.config.MaxConnections, ClientTimeout: s.config.ClientTimeout, ShutdownTimeout: s.config.ShutdownTimeout,
-		Log: s.config.Log.With("join", service),
+		TrustedProxies: s.config.TrustedProxies, Log: s.config.Log.With("join", service),
 	}}
 	s.members[service] = member
 	member.ingress, err = s.client.Ingress(dona.IngressConfig{
@@ -71,6 +71,9 @@ func (s *Server) Join(service string, l *net.TCPListener) (err error) {
 	})
 	return err
 }
+
+// Bypassed reports whether a load balancer sends the client's other requests directly to the pods.
+func (w *response) Bypassed() bool { return w.server.membership != nil && w.ForwardedClient() != "" }
 
 // restoreHeaders undoes the changes that the ingress has made to a request.
 func restoreHeaders(p *httputil.ProxyRequest) {

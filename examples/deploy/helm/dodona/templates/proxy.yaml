@@ -23,6 +23,9 @@ spec:
             - --cache-dir=/tmp/cache
             - --shutdown-delay=5s
             - --timeout=1m
+            {{- range .Values.proxy.trustedProxies }}
+            - {{ print "--trusted-proxy=" . | quote }}
+            {{- end }}
             {{- range $i, $service := include "dodona.joined" . | splitList " " | compact }}
             - --join={{ $service }}=0.0.0.0:{{ add 8100 $i }}
             {{- end }}
