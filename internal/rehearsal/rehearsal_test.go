@@ -85,6 +85,7 @@ type trial struct {
 	moreStable, moreCanary []site // further endpoints, from port 81
 	morePages              []string
 	origin                 string // that visitors of the API have sent
+	unnamed                bool   // the site's name is unknown
 	state                  []byte
 	isGone                 func(address string) bool
 	visit                  func(context.Context) // runs during the rehearsal
@@ -98,8 +99,12 @@ func (tr *trial) run(t *testing.T) (reply *pluginv1.EvaluateReply) {
 	if tr.input == nil {
 		tr.input = &pluginv1.Rehearsal{}
 	}
+	name := "https://example.com"
+	if tr.unnamed {
+		name = ""
+	}
 	for _, path := range append([]string{"/", "/about", "/api/items"}, tr.morePages...) {
-		tr.input.Pages = append(tr.input.Pages, &donav1.Page{Url: "https://example.com" + path, Listed: path == "/", CorsOrigin: tr.origin})
+		tr.input.Pages = append(tr.input.Pages, &donav1.Page{Url: name + path, Listed: path == "/", CorsOrigin: tr.origin})
 	}
 	synctest.Test(t, func(t *testing.T) {
 		listeners := map[string]*bufconn.Listener{}

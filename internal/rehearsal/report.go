@@ -34,7 +34,7 @@ func (r *run) pass() *pluginv1.EvaluateReply {
 	case working == 0 && r.loginProblem != "":
 		return passed(0, "nothing was compared: "+r.loginProblem)
 	case working == 0 && r.baseline.problem != "":
-		return passed(0, "nothing was compared: "+r.baseline.problem+"; give dona run the site's --rehearse-url, or list public pages in rehearse_paths")
+		return passed(0, "nothing was compared: "+r.baseline.problem+"; "+r.baselineAdvice())
 	case working == 0:
 		return passed(0, "nothing was compared: every page is untested ("+causes+")")
 	}
@@ -111,6 +111,9 @@ func (r *run) breach(differing []*page) *pluginv1.EvaluateReply {
 	}
 	if len(others) > 0 {
 		reply.Detail += fmt.Sprintf("; also, %.60s %s", r.nameOf(others[0]), others[0].loss.what)
+	}
+	if r.mayRejectHost(first) {
+		reply.Detail += "; " + unnamedAdvice
 	}
 	return reply
 }

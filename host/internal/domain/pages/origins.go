@@ -85,15 +85,21 @@ func (all origins) index(u *url.URL) int {
 	return slices.IndexFunc(all, func(s origin) bool { return s.root == rootOf(u) })
 }
 
-// firstPage returns the registered URL, or else the root of the main origin. Without any, it is only a path.
-func (all origins) firstPage(registered string) *url.URL {
+// firstPage returns the registered URL, or else the root of the main origin, or else that of the
+// first listed URL. Without any, it is only a path.
+func (all origins) firstPage(registered string, listed []string) *url.URL {
 	if u, err := safepath.ParseURL(registered); err == nil {
 		return u
 	}
-	if len(all) == 0 {
-		return &url.URL{Path: "/"}
+	if len(all) > 0 {
+		return &all[0].root
 	}
-	return &all[0].root
+	for _, text := range listed {
+		if u, err := safepath.ParseURL(text); err == nil && u.Host != "" {
+			return new(rootOf(u))
+		}
+	}
+	return &url.URL{Path: "/"}
 }
 
 // aliases returns the roots of the origins that visitors use besides that of the first page.

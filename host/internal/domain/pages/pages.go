@@ -161,7 +161,7 @@ func List(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (pa
 	record, err := load(tx, service)
 	remembered := validPages(record)
 	seen := originsOf(remembered)
-	site := seen.firstPage(record.SiteUrl)
+	site := seen.firstPage(record.SiteUrl, spec.GetRehearsePaths())
 	required := seen.aliases(site, record.SiteUrl != "")
 	var named []*donav1.Page
 	for _, text := range slices.Concat(spec.GetRehearsePaths(), []string{site.String()}) {
@@ -197,10 +197,11 @@ func List(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (pa
 	return pages, err
 }
 
-// Origin returns the scheme and host of a service's site, or "" if they are unknown.
-func Origin(tx store.ReadTx, service string) (string, error) {
+// Origin returns the scheme and host of a service's site, or "" if they are unknown. listed are
+// the rollout's rehearse_paths.
+func Origin(tx store.ReadTx, service string, listed ...string) (string, error) {
 	record, err := load(tx, service)
-	site := originsOf(validPages(record)).firstPage(record.SiteUrl)
+	site := originsOf(validPages(record)).firstPage(record.SiteUrl, listed)
 	if site.Host == "" {
 		return "", err
 	}

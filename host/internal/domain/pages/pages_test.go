@@ -129,6 +129,8 @@ func TestNamesThatAReleaseMustServe(t *testing.T) {
 		"two names and one address":   {stored("", seen(a, 9, 1), seen(b+"x", 2, 1)), nil, []string{a, b + "x"}},
 		"one of two is registered":    {stored(a, seen(a, 90, 8), seen(b, 20, 4)), nil, []string{a, b}},
 		"the other is listed":         {stored(a, seen(b+"x", 2, 1)), []string{b}, []string{b, a, b + "x"}},
+		"only listed names":           {stored(""), []string{"/x", a + "y", b}, []string{a + "x", a + "y", b, a}},
+		"a listed and a visited name": {stored("", seen(a, 9, 2)), []string{b, "/x"}, []string{b, a + "x", a}},
 		"no counts of addresses": {stored("", seen(a+".env", 9, 0), seen(a+"x", 5, 0), seen(b+"y", 2, 0), seen("http://c/", 1, 0), seen(ip, 1, 0)),
 			nil, []string{a, a + "x", b + "y"}},
 	} {
