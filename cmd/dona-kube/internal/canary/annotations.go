@@ -117,7 +117,7 @@ func (w workload) warnings(record string, stable []replicaSet, status *donav1.Va
 	}
 	for field, key := range keyOfField {
 		if reason := status.GetRejected()[field]; reason != "" {
-			problems[key] = reason
+			problems[key] = explainRejection(key, reason)
 		} else if _, misplaced := w.Spec.Template.Annotations[key]; misplaced {
 			problems[key] = "it has no effect on the pod template; move it to the Deployment's own metadata"
 		}
@@ -132,6 +132,18 @@ func (w workload) warnings(record string, stable []replicaSet, status *donav1.Va
 		all = append(all, event{corev1.EventTypeWarning, "CanaryExposed", w.leak})
 	}
 	return all
+}
+
+// explainRejection adds the remedy to the host's reason for rejecting an annotation.
+func explainRejection(key, reason string) string {
+	switch conflict, overrides := strings.CutSuffix(reason, "; use the dona CLI instead"); {
+	case key != settingsKey:
+	case overrides:
+		return conflict + "; move the annotation's settings into that template with dona apply, because no canary starts until then"
+	case strings.Contains(reason, "rehearse_url"):
+		return reason + "; to name the site, list a full URL in rehearse_paths"
+	}
+	return reason
 }
 
 // annotateCommand quotes its argument for a shell, because a route's name comes from requests.
@@ -150,10 +162,10 @@ func (w workload) approvalCommand(r *donav1.RolloutStatus) string {
 // withKubectlAdvice replaces the host's advice with what an annotation can do.
 func (w workload) withKubectlAdvice(text string, r *donav1.RolloutStatus) string {
 	text = strings.Replace(text, "set no_traffic with gate: compare", "add no_traffic: true to the annotation "+settingsKey, 1)
+	text = withRehearsalAdvice(text)
 	command := fmt.Sprintf("dona rollout accept %s --variant %s", w.service, w.replicaSets[0].variant())
 	if r.GetDifference() == "" { // the verdict is that of an earlier rollout
-		retry := fmt.Sprintf("to try again, run: kubectl -n %s rollout restart deployment %s", w.Namespace, w.Name)
-		return strings.Replace(text, "if that is intended, run: "+command, retry, 1)
+		return strings.Replace(text, "if that is intended, run: "+command, w.retryAdvice(), 1)
 	}
 	const lead = "if that is intended, "
 	advice := "run: " + w.annotateCommand(acceptKey, strings.Join(comparison.Reported(r), ","))
@@ -161,14 +173,4 @@ func (w workload) withKubectlAdvice(text string, r *donav1.RolloutStatus) string
 		advice = fmt.Sprintf(`add accept: ["%s"] to the annotation %s, or %s`, strings.Join(entries, `", "`), settingsKey, advice)
 	}
 	return strings.Replace(text, lead+"run: "+command, lead+advice, 1)
-}
-
-// acceptWarnings returns the host's warnings about the accept list, such as obsolete entries.
-func acceptWarnings(r *donav1.RolloutStatus) (all []event) {
-	for _, warning := range r.GetWarnings() {
-		if strings.HasPrefix(warning, "the accept list ") {
-			all = append(all, event{corev1.EventTypeWarning, "AcceptList", clip(warning)})
-		}
-	}
-	return all
 }

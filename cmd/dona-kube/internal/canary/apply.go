@@ -101,8 +101,10 @@ func (c *Controller) saveRecords(ctx context.Context, configMap *corev1.ConfigMa
 			if key := templatesPrefix + string(owner(&r)); savedTemplates[key] != "" {
 				templates[key] = savedTemplates[key]
 			}
-			if note := configMap.Data[noteKey(&r)]; note != "" {
-				records[noteKey(&r)] = note
+			for _, key := range []string{noteKey(&r), failedSettingsKey(&r)} {
+				if value := configMap.Data[key]; value != "" {
+					records[key] = value
+				}
 			}
 		}
 	}

@@ -129,7 +129,7 @@ func probePaths(t *corev1.PodTemplateSpec) string {
 func fingerprint(t *corev1.PodTemplateSpec, variantLabel string) string {
 	delete(t.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 	delete(t.Labels, variantLabel)
-	delete(t.Annotations, "kubectl.kubernetes.io/restartedAt")
+	delete(t.Annotations, restartKey)
 	t.Spec.ReadinessGates = slices.DeleteFunc(t.Spec.ReadinessGates, isGate)
 	encoded, _ := t.Marshal() // it was decoded from this format
 	return fmt.Sprintf("%x", sha256.Sum256(encoded))

@@ -93,6 +93,9 @@ func decide(w workload, host answer, now time.Time) plan {
 	if note := w.note(record, stable); note != "" {
 		p.records[noteKey(current)] = note
 	}
+	if isRejected(record) && w.failedSettings() != "" {
+		p.records[failedSettingsKey(current)] = w.failedSettings()
+	}
 	switch record {
 	case recordStable:
 		p.request = w.request(current, nil)
@@ -104,9 +107,17 @@ func decide(w workload, host answer, now time.Time) plan {
 	if record != recordStable && record != "" && w.settled() {
 		p.scale, p.remove = w.restore(stable), w.rolledBackPods(record, stable, status, now)
 		p.condition, p.notices = w.progress(record, status, now)
-		for _, advice := range slices.Concat(w.advice(record, stable), acceptWarnings(status.GetRollout())) {
+		for _, advice := range w.advice(record, stable) {
 			p.notices = append(p.notices, notice{advice, advice.message})
 		}
+	}
+	switch {
+	case record == recordHeld && status.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT:
+		p.notices = append(p.notices, w.rolloutWarnings(status.Rollout)...)
+	case event.reason == "CanaryPromoted": // a short rollout can end between two polls
+		p.notices = append(p.notices, w.rolloutWarnings(host.status.Rollout)...)
+	case isRejected(record) && w.settled():
+		p.notices = append(p.notices, w.unusedSettings(status)...)
 	}
 	if len(p.scale) == 0 {
 		p.scale = w.retryDenied()
@@ -213,7 +224,7 @@ func (w workload) verdict(stable []replicaSet, host answer) (string, event) {
 		if request.Control.GetSkip() && status.Rollout.GetStepStartedUnix() == 0 {
 			return skip(corev1.EventTypeNormal, "it is named in "+skipKey)
 		}
-		return recordStable, event{corev1.EventTypeNormal, "CanaryPromoted", name + " was promoted: " + cmp.Or(status.Rollout.GetReason(), status.Reason)}
+		return recordStable, event{corev1.EventTypeNormal, "CanaryPromoted", name + " was promoted: " + withRehearsalAdvice(cmp.Or(status.Rollout.GetReason(), status.Reason))}
 	case slices.Contains(failures, status.Outcome):
 		reason := sentences(w.withKubectlAdvice(cmp.Or(status.Rollout.GetReason(), status.Reason), status.Rollout), current.startupProblem(), w.undiscovered)
 		record, e = recordRejected+reason, event{corev1.EventTypeWarning, "CanaryRolledBack", rolledBack + name + ": " + reason}

@@ -54,7 +54,7 @@ func (w workload) idleActivity(r *donav1.RolloutStatus) activity {
 	case rehearsed(r):
 		remedy = "its rehearsal passed, and is enough if none arrive"
 	case rehearsalOf(r) != nil:
-		remedy = "its rehearsal is no evidence: " + clip(rehearsalOf(r).Detail)
+		remedy = "its rehearsal is no evidence: " + withRehearsalAdvice(clip(rehearsalOf(r).Detail))
 	case w.Annotations[settingsKey] != "":
 		remedy = "to compare the versions without requests, add rehearse: true to the annotation " + settingsKey
 	default:
@@ -64,7 +64,7 @@ func (w workload) idleActivity(r *donav1.RolloutStatus) activity {
 }
 
 func (w workload) joinAdvice() string {
-	return "to use the Service's own traffic, set services." + w.service + ".join in Dodona's chart"
+	return "to use the Service's own traffic, set services." + w.service + ".join in Dodona's chart, or route a website's requests to the proxy's Service"
 }
 
 // joinProblem omits that the proxies get no requests if the rollout does not depend on them.

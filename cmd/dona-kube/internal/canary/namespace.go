@@ -52,7 +52,10 @@ func (c *Controller) workloads(n namespace, records *corev1.ConfigMap, readyNode
 		pods[owner(p)] = append(pods[owner(p)], pod{p, readyNodes[p.Spec.NodeName]})
 	}
 	for _, r := range discovery.Items[appsv1.ReplicaSet](n.replicaSets) {
-		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{r, r.Spec.Template.Labels[c.variantLabel], records.Data[r.Name], records.Data[noteKey(r)], pods[r.UID]})
+		replicaSets[owner(r)] = append(replicaSets[owner(r)], replicaSet{
+			ReplicaSet: r, label: r.Spec.Template.Labels[c.variantLabel], pods: pods[r.UID],
+			record: records.Data[r.Name], note: records.Data[noteKey(r)], failedSettings: records.Data[failedSettingsKey(r)],
+		})
 	}
 	services := discovery.Items[corev1.Service](n.services)
 	slices.SortFunc(services, func(a, b *corev1.Service) int { return cmp.Compare(a.Name, b.Name) })

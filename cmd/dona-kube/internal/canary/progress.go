@@ -121,7 +121,7 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 	case startup != "" && r.GetTrafficBasisPoints() == 0:
 		a.headline, a.detail, a.problem = "its pods do not start", startup, true
 	case r.GetState() == donav1.RolloutStatus_STATE_PENDING:
-		a.headline, a.detail = "the first step has not started", sentences(r.Reason, w.undiscovered)
+		a.headline, a.detail = "the first step has not started", sentences(withRehearsalAdvice(r.Reason), w.undiscovered)
 	case r.GetAwaitingApproval():
 		a.headline, a.detail = step+" awaits approval", "it has passed its checks; to continue, run: "+w.approvalCommand(r)
 	case r.GetState() == donav1.RolloutStatus_STATE_PAUSED:

@@ -48,6 +48,8 @@ type replicaSet struct {
 	record string // its entry in the ConfigMap
 	note   string // likewise, under noteKey
 	pods   []pod
+
+	failedSettings string // its entry under failedSettingsKey
 }
 
 type pod struct {

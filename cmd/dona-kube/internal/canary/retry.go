@@ -1,0 +1,51 @@
+package canary
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// restartKey is the annotation of a pod template that kubectl rollout restart sets.
+const restartKey = "kubectl.kubernetes.io/restartedAt"
+
+// failedSettingsKey is the ConfigMap's key for the settingsHash with which a ReplicaSet was rolled back.
+func failedSettingsKey(r metav1.Object) string { return "settings_" + string(r.GetUID()) }
+
+// settingsHash is empty without the annotation.
+func (w workload) settingsHash() string {
+	settings := strings.TrimSpace(w.Annotations[settingsKey])
+	if settings == "" {
+		return ""
+	}
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(settings)))
+}
+
+// failedSettings returns the settingsHash at the time of the current ReplicaSet's rollback.
+func (w workload) failedSettings() string {
+	if current := w.replicaSets[0]; isRejected(current.record) {
+		return current.failedSettings
+	}
+	return w.settingsHash()
+}
+
+// unusedSettings warns if the settings have changed since a rollback, and the host neither rejects
+// them nor retries the version because of their accept list.
+func (w workload) unusedSettings(status *donav1.VariantStatus) []notice {
+	staysFailed := status != nil && !strings.HasPrefix(status.Reason, "waiting: ")
+	if !staysFailed || status.Rejected["settings"] != "" || w.failedSettings() == w.settingsHash() {
+		return nil
+	}
+	message := fmt.Sprintf("%s stays rolled back, because changing %s starts no canary; %s", w.replicaSets[0].describe(), settingsKey, w.retryAdvice())
+	return []notice{{event{corev1.EventTypeWarning, "RetryRequired", message}, w.settingsHash()}}
+}
+
+func (w workload) retryAdvice() string {
+	const format = "to try again, give the pod template's annotation %s a new value, or run: kubectl -n %s rollout restart deployment %s"
+	return fmt.Sprintf(format, restartKey, w.Namespace, w.Name)
+}
