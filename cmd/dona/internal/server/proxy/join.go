@@ -60,16 +60,20 @@ func (m *membership) unused() bool { return m.withdrawn() && !m.requested.within
 // with their other requests, so it adds no header, cookie, size limit or upstream timeout.
 // Call it before Serve.
 func (s *Server) Join(service string, l *net.TCPListener) (err error) {
-	member := &Server{client: s.client, metrics: s.metrics, warnings: s.warnings, membership: &membership{listener: l}, config: Config{
-		MaxConnections: s.config.MaxConnections, ClientTimeout: s.config.ClientTimeout, ShutdownTimeout: s.config.ShutdownTimeout,
-		TrustedProxies: s.config.TrustedProxies, Log: s.config.Log.With("join", service),
-	}}
+	member := s.newMember(service, l)
 	s.members[service] = member
 	member.ingress, err = s.client.Ingress(dona.IngressConfig{
 		Service: service, Rewrite: restoreHeaders, Plaintext: endpoint.Transports,
 		IdleTimeout: s.config.Ingress.IdleTimeout, Failure: s.config.Ingress.Failure,
 	})
 	return err
+}
+
+func (s *Server) newMember(service string, l *net.TCPListener) *Server {
+	return &Server{client: s.client, metrics: s.metrics, warnings: s.warnings, membership: &membership{listener: l}, config: Config{
+		MaxConnections: s.config.MaxConnections, ClientTimeout: s.config.ClientTimeout, ShutdownTimeout: s.config.ShutdownTimeout,
+		TrustedProxies: s.config.TrustedProxies, Log: s.config.Log.With("join", service),
+	}}
 }
 
 // Bypassed reports whether a load balancer sends the client's other requests directly to the pods.
