@@ -52,7 +52,7 @@ func (c *cluster) setNode(name string, ready corev1.ConditionStatus) {
 }
 
 // fakeKubelet starts and stops the pods that have the label simulated. The image app:crash
-// keeps restarting.
+// keeps restarting. With simulated: timed, pods take time to start and stop.
 type fakeKubelet struct {
 	client *rest.RESTClient
 	pods   cache.Store
@@ -82,6 +82,9 @@ func (c *cluster) startFakeKubelet() *fakeKubelet {
 		if status == "" && p.DeletionTimestamp == nil {
 			return
 		}
+		if time.Now().Before(nextChange(p)) {
+			return // until a resync
+		}
 		if _, done := written.LoadOrStore(p.ResourceVersion, true); done {
 			return
 		}
@@ -103,6 +106,18 @@ func (c *cluster) startFakeKubelet() *fakeKubelet {
 	})
 	go informer.RunWithContext(ctx)
 	return k
+}
+
+// nextChange returns when a timed pod passes its second readiness probe, or ends its preStop sleep.
+func nextChange(p *corev1.Pod) time.Time {
+	container := p.Spec.Containers[0]
+	switch {
+	case p.Labels["simulated"] != "timed":
+		return time.Time{}
+	case p.DeletionTimestamp == nil:
+		return p.CreationTimestamp.Add(time.Duration(container.ReadinessProbe.PeriodSeconds) * time.Second)
+	}
+	return p.DeletionTimestamp.Add(time.Duration(container.Lifecycle.PreStop.Sleep.Seconds-*p.DeletionGracePeriodSeconds) * time.Second)
 }
 
 func podIs(p *corev1.Pod, condition corev1.PodConditionType) bool {

@@ -18,12 +18,24 @@ func (a app) annotate(annotations ...string) {
 }
 
 // awaitEvent returns the first message of the controller that contains text.
-func (a app) awaitEvent(text string) (message string) {
+func (a app) awaitEvent(text string) string {
+	a.Helper()
+	return a.awaitSelected("source=dona-kube", text)
+}
+
+func (a app) awaitWarning(reason, text string) {
+	a.Helper()
+	if message := a.awaitSelected("type=Warning,reason="+reason, text); strings.Contains(message, "dona run") {
+		a.Errorf("the advice does not fit Kubernetes: %s", message)
+	}
+}
+
+func (a app) awaitSelected(selector, text string) (message string) {
 	a.Helper()
 	a.await("an Event with "+text, func() (bool, any) {
 		var list corev1.EventList
 		var seen []string
-		a.api(http.MethodGet, "namespaces/"+a.name+"/events?fieldSelector=source=dona-kube", "", &list)
+		a.api(http.MethodGet, "namespaces/"+a.name+"/events?fieldSelector="+selector, "", &list)
 		for _, e := range list.Items {
 			if message, seen = e.Message, append(seen, e.Message); strings.Contains(message, text) {
 				return true, nil

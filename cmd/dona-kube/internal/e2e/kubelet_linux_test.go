@@ -54,6 +54,7 @@ func TestKubelet(t *testing.T) {
 		awaitPods(4, "2")
 		c.awaitOutput("kubectl -n shop describe deployment checkout", "CanaryPromoted")
 	})
+	c.run("kubectl -n shop annotate deployment/checkout dodona/rollout-") // the rehearsal would stop these versions before any request
 	// When the hanging pod is removed, the proxies retry the requests that still wait for it.
 	for _, bad := range []struct{ version, response string }{{"500", " 500:500"}, {"404", " 404:404"}, {"hang", "( timeout)?"}} {
 		during("version "+bad.version, 50, "200:2"+bad.response, func() {

@@ -89,7 +89,7 @@ func (l *lifecycle) applyGuide() {
 		l.create(group+"/namespaces/"+o.Namespace+"/"+resource+"?fieldValidation=Strict", manifest)
 		kinds = append(kinds, o.Kind)
 	}
-	if got := strings.Join(kinds, " "); got != "Service Deployment PodDisruptionBudget Ingress HorizontalPodAutoscaler" {
+	if got := strings.Join(kinds, " "); got != "Service Deployment PodDisruptionBudget Ingress Ingress HorizontalPodAutoscaler" {
 		l.Fatalf("the guide has these objects: %s", got)
 	}
 }

@@ -79,7 +79,7 @@ func (a app) installWithProbe(metadata string) {
 
 // Helm has its default timeout, and the Deployment the guide's annotation.
 func testGoodReleaseWithPools(a app) {
-	a.installWithProbe(strings.Replace(a.guide("metadata:\n  name"), "name: checkout", "name: web", 1))
+	a.installWithProbe(fmt.Sprintf("metadata: {name: web, annotations: {dodona/rollout: %q}}", a.guideSettings()))
 	began := time.Now()
 	wait := a.background(a.upgradeLine("v2"))
 	a.awaitMetric("up", "2")

@@ -49,9 +49,9 @@ type edge struct {
 	controllers, proxies [2]process
 }
 
-// startEdge binds a service to each namespace. The proxies join those of joined, and their main
-// listener serves the service fixed.
-func startEdge(t *testing.T, joined []string, others ...string) *edge {
+// startEdge binds a service to each namespace. The proxies join those of joined. values are
+// additional ones for the chart.
+func startEdge(t *testing.T, values string, joined []string, others ...string) *edge {
 	for _, tool := range []string{"kubectl", "traefik", "victoria-metrics"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skip("missing tool: " + tool)
@@ -64,7 +64,8 @@ func startEdge(t *testing.T, joined []string, others ...string) *edge {
 	r.api(http.MethodDelete, "/apis/apps/v1/namespaces/dodona/deployments/dodona-proxy", "", nil) // nothing would complete its update
 	r.startManager()
 	r.startTraefik()
-	flags := "--set proxy.args={--service=fixed},proxy.podLabels.edge=edge"
+	r.write("edge.yaml", values)
+	flags := "-f edge.yaml --set proxy.podLabels.edge=edge"
 	for _, name := range joined {
 		flags += ",services." + name + ".join=true"
 	}
@@ -200,6 +201,8 @@ var joinedRows = map[string]func(app){
 		a.awaitFailure("built-in rehearsal: GET / on")
 		a.awaitPods("v1 4/4")
 		a.expectResponses(requests, "200:v1")
+		a.annotate("dodona/rollout=explore: links")
+		a.awaitWarning("RetryRequired", "stays rolled back")
 	},
 	"back":     testRollbackAfterRestart,
 	"port":     expectReleaseWithService("do not serve the targetPort 3000", "targetPort: 8081", "targetPort: 3000"),
@@ -248,7 +251,7 @@ func TestBehindTraefik(t *testing.T) {
 		"fixed": testFixedRoute, "annotated": testAnnotations, "unused": testNoRequests, "replicas": testHandOverReplicas, "hpa": testMemoryAutoscaler,
 		"accept": testAcceptList,
 	}
-	e := startEdge(t, slices.Collect(maps.Keys(joinedRows)), slices.Collect(maps.Keys(others))...)
+	e := startEdge(t, "proxy: {args: [--service=fixed]}", slices.Collect(maps.Keys(joinedRows)), slices.Collect(maps.Keys(others))...)
 	e.serveMetrics()
 	e.startScraper("pool, pool-bad")
 	maps.Copy(others, joinedRows)

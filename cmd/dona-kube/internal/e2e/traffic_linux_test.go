@@ -28,6 +28,16 @@ type traffic struct {
 
 // send rotates through hosts, if there are any, as the Host header.
 func (s *sandbox) send(perSecond float64, url string, hosts ...string) *traffic {
+	return s.repeat(perSecond, func(i int) string {
+		if len(hosts) == 0 {
+			return fetch(url, "")
+		}
+		return fetch(url, hosts[i%len(hosts)])
+	})
+}
+
+// repeat calls request with increasing numbers, and counts its results.
+func (s *sandbox) repeat(perSecond float64, request func(int) string) *traffic {
 	ctx, cancel := context.WithCancel(s.Context())
 	var senders sync.WaitGroup
 	t := &traffic{counts: map[string]int{}, stop: func() { cancel(); senders.Wait() }}
@@ -35,12 +45,8 @@ func (s *sandbox) send(perSecond float64, url string, hosts ...string) *traffic 
 	senders.Go(func() {
 		random := rand.New(rand.NewPCG(1, 2))
 		for i := 0; ctx.Err() == nil; i++ {
-			host := ""
-			if len(hosts) > 0 {
-				host = hosts[i%len(hosts)]
-			}
 			senders.Go(func() {
-				response := fetch(url, host)
+				response := request(i)
 				t.mu.Lock()
 				defer t.mu.Unlock()
 				t.counts[response]++
