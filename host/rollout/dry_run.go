@@ -51,7 +51,7 @@ func (c *Controller) DryRunRequests(tx store.ReadTx, spec *donav1.StartRolloutRe
 	if err != nil {
 		return nil, err
 	}
-	if shared.Site, err = pages.Origin(tx, spec.Service); err != nil {
+	if shared.Site, err = pages.Origin(tx, spec.Service, spec.RehearsePaths...); err != nil {
 		return nil, err
 	}
 	shared.Rehearsal, err = c.rehearsalInput(tx, spec.Service, spec)

@@ -201,7 +201,7 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 		if req.CanaryAddresses, err = c.variants.Addresses(tx, key.service, plan.Canary); err != nil {
 			return nil, err
 		}
-		if req.Site, err = pages.Origin(tx, key.service); err != nil {
+		if req.Site, err = pages.Origin(tx, key.service, r.GetSpec().GetRehearsePaths()...); err != nil {
 			return nil, err
 		}
 		if req.StableAddresses, err = c.variants.Addresses(tx, key.service, plan.Stable); err != nil {

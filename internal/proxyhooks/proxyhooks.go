@@ -21,6 +21,8 @@ type MonitorDetector interface {
 type ClientResolver interface {
 	// ForwardedClient returns the address from which they received the request, or "".
 	ForwardedClient() string
+	// Bypassed reports whether they send some of that client's requests directly to the endpoints.
+	Bypassed() bool
 }
 
 // BufferedBody is a response body that reads ahead.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
@@ -85,6 +86,9 @@ func (a *attempt) ownsMiss() bool {
 	h, variant := a.hop, a.pick.Endpoint.Variant
 	if h.visit != nil {
 		return h.visit.ownsMiss(variant)
+	}
+	if w, ok := h.inbound.(proxyhooks.ClientResolver); ok && w.Bypassed() {
+		return false // the client may have loaded another page since
 	}
 	// Without a unit, the variant with the larger share gets more requests from its own pages. A
 	// file that both variants lack would then count against a large canary more often.

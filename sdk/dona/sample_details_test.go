@@ -99,6 +99,7 @@ type siteClient struct {
 	site     *sampledSite
 	address  string
 	cookie   string
+	bypassed bool // a load balancer sends its other requests past the ingress
 	response *httptest.ResponseRecorder
 }
 
@@ -122,7 +123,11 @@ func (c *siteClient) get(path string, headers ...string) *donav1.CallSample {
 	}
 	synctest.Wait()
 	c.response = httptest.NewRecorder()
-	c.site.ingress.ServeHTTP(c.response, r)
+	var w http.ResponseWriter = c.response
+	if c.bypassed {
+		w = bypassedWriter{w}
+	}
+	c.site.ingress.ServeHTTP(w, r)
 	if cookie, _, found := strings.Cut(c.response.Header().Get("Set-Cookie"), ";"); found {
 		c.cookie = cookie
 	}
@@ -167,6 +172,22 @@ func buildOf(variant string) http.HandlerFunc {
 		default:
 			http.NotFound(w, r)
 		}
+	}
+}
+
+type bypassedWriter struct{ http.ResponseWriter }
+
+func (bypassedWriter) ForwardedClient() string { return "192.0.2.9" }
+func (bypassedWriter) Bypassed() bool          { return true }
+
+func TestBypassedIngressExcusesMissingFiles(t *testing.T) {
+	for bypassed, want := range map[bool]string{false: "counted", true: "excused"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newSampledSite(t, monitoredCanary(0), false, buildOf("v1"), buildOf("v2")).client("192.0.2.1:1")
+			c.bypassed = bypassed
+			c.get("/", asPage)
+			c.expectMiss(want, "/app-v2.js", fromPage)
+		})
 	}
 }
 

@@ -110,8 +110,12 @@ func (in *Input) Warnings() (warnings []string) {
 	if problem := rehearsal.LoginProblem(in.Rehearsal.Detail); problem != "" {
 		warnings = append(warnings, "the pages behind the login were not rehearsed: "+problem)
 	}
-	if !in.Traffic.PagesWithoutSticky || in.Fleet.Update != nil { // a joined proxy has no such flag
+	if !in.Traffic.PagesWithoutSticky {
 		return warnings
 	}
-	return append(warnings, "browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; add --sticky to dona proxy")
+	remedy := "add --sticky to dona proxy"
+	if in.Fleet.Update != nil { // the flag has no effect on a joined listener
+		remedy = "send all requests through dona proxy with --sticky"
+	}
+	return append(warnings, "browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; "+remedy)
 }
