@@ -174,7 +174,7 @@ func TestRedisLosesItsData(t *testing.T) {
 		systest.Must(t, os.CopyFS(old, os.DirFS(log)))
 		server.Continue()
 		c.checkLive(at)
-		c.watchers.AwaitSameVersion(t)
+		c.watchers.AwaitQuiet(t, 3*time.Second)
 		versions := c.watchers.Versions()
 		loss.lose()
 		systest.Until(t, "both hosts to notice", foreign)

@@ -130,3 +130,14 @@ func (ws Watchers) AwaitSameVersion(t *testing.T) {
 	t.Helper()
 	systest.Until(t, "all watchers to have one version", func() bool { return len(slices.Compact(ws.Versions())) == 1 })
 }
+
+// AwaitQuiet waits until all watchers have had one version for some time, so that the delayed
+// effects of earlier changes, such as a new plan, have arrived.
+func (ws Watchers) AwaitQuiet(t *testing.T, d time.Duration) {
+	t.Helper()
+	systest.Until(t, "the version to stop changing", func() bool {
+		before := ws.Versions()
+		time.Sleep(d)
+		return len(slices.Compact(slices.Concat(before, ws.Versions()))) == 1
+	})
+}
