@@ -17,10 +17,15 @@ func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {
 }
 
 // applyDefaults lets --rehearse=false also cancel the defaults of the flags that require it.
+// An explicit --drain-timeout likewise cancels the default of --last-drain-timeout.
 func (o *options) applyDefaults(flags *pflag.FlagSet, defaults string) error {
 	e, own := &o.Endpoint, o.Endpoint
+	ownDrain, ownLastDrain := flags.Changed("drain-timeout"), o.LastDrainTimeout
 	if err := envflags.Apply(flags, defaults); err != nil {
 		return cliapp.Configf("%s: %v", envflags.Run, err)
+	}
+	if ownDrain {
+		o.LastDrainTimeout = ownLastDrain
 	}
 	if !e.Rehearse {
 		e.RehearseURL, e.Explore = own.RehearseURL, own.Explore

@@ -51,6 +51,9 @@ type Config struct {
 	Reload       <-chan os.Signal // forwarded to Command; nil without one
 	Log          *slog.Logger
 
+	// LastDrainTimeout limits a drain while no other endpoint can serve. Optional.
+	LastDrainTimeout time.Duration
+
 	// Ready is called once, when the application is healthy and either a host has accepted it
 	// or none has done so for readyWithoutHost. Optional.
 	Ready func()
@@ -270,6 +273,9 @@ func (s *supervisor) drain(ctx context.Context) {
 	s.Log.Info("draining; signal again to skip", "timeout", s.DrainTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, s.DrainTimeout, errors.New("--drain-timeout expired"))
 	defer cancel()
+	ctx, cutShort := context.WithCancelCause(ctx)
+	defer cutShort(nil)
+	go s.limitLastDrain(ctx, cutShort)
 	done := make(chan error, 1)
 	go func() { done <- s.registration.DrainAndWait(ctx) }()
 	select {
