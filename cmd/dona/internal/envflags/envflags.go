@@ -1,5 +1,6 @@
 // Package envflags reads a command's default flags from an environment variable. dona setup
-// passes its settings in that way, so that the flags in a user's own file override them.
+// passes its settings in that way, so that the flags in a user's own file override them. It also
+// parses such files.
 package envflags
 
 import (

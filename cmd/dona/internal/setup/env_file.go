@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,30 +10,10 @@ import (
 // An envFile is the text of a systemd EnvironmentFile. Its methods change only one variable.
 type envFile string
 
-// valuePattern matches a value in double quotes, in single quotes or without any, to the end of its line.
-const valuePattern = `(?:"((?:[^"\\]|\\(?s:.))*)"[ \t\r]*|'([^']*)'[ \t\r]*|((?:[^\n\\]|\\(?s:.))*))(?:\n|\z)`
-
-var (
-	quotedEscapes   = strings.NewReplacer("\\\n", "", `\\`, `\`, `\"`, `"`, `\$`, `$`, "\\`", "`")
-	unquotedEscapes = regexp.MustCompile(`\\(?:\n|(.))`)
-)
-
 // find returns the position and the value of the last assignment, which is the one that applies.
 func (e envFile) find(name string) (start, end int, value string, found bool) {
-	matches := regexp.MustCompile(`(?m)^[ \t]*`+name+`[ \t]*=[ \t]*`+valuePattern).FindAllStringSubmatchIndex(string(e), -1)
-	if len(matches) == 0 {
-		return 0, 0, "", false
-	}
-	at := matches[len(matches)-1]
-	switch {
-	case at[2] >= 0:
-		value = quotedEscapes.Replace(string(e[at[2]:at[3]]))
-	case at[4] >= 0:
-		value = string(e[at[4]:at[5]])
-	default:
-		value = unquotedEscapes.ReplaceAllString(string(e[at[6]:at[7]]), "$1")
-	}
-	return at[0], at[1], value, true
+	a, found := envflags.ParseFile(string(e))[name]
+	return a.Start, a.End, a.Value, found
 }
 
 // words splits a variable as systemd does in a command. An invalid value has none.

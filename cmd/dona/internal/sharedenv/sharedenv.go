@@ -1,6 +1,6 @@
-// Package sharedenv detects a change of /etc/dona/SERVICE.env, which all versions under the
-// dona-run@.service template read and which a rollback does not undo. dona run and dona rollout
-// watch call it after a rollback.
+// Package sharedenv detects mistakes with the settings files of the dona-run@.service template:
+// a change of /etc/dona/SERVICE.env, which a rollback does not undo, and a variable of
+// SERVICE@VARIANT.env that the next version loses. It sees only this machine's files.
 package sharedenv
 
 import (
