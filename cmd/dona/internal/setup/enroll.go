@@ -49,7 +49,8 @@ func (p *Plan) Invite(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, err := json.Marshal(Invitation{Settings{Service: s.Service, Command: s.Command, Health: s.Health, HealthHost: s.HealthHost, Remote: s.Advertise}, c})
+	site := Settings{Service: s.Service, Command: s.Command, Health: s.Health, HealthHost: s.HealthHost, ShortLastDrain: s.ShortLastDrain, Remote: s.Advertise}
+	text, err := json.Marshal(Invitation{site, c})
 	return invitationPrefix + base64.RawURLEncoding.EncodeToString(text), err
 }
 

@@ -30,6 +30,9 @@ func flagWords(flags []flag) (words []string) {
 }
 
 func runFlags(site, first Settings) (flags []flag) {
+	if site.ShortLastDrain {
+		flags = append(flags, lastDrainFlag)
+	}
 	if site.Explore != "" {
 		flags = append(flags, flag{"--explore", site.Explore})
 	}
@@ -50,7 +53,7 @@ func runFlags(site, first Settings) (flags []flag) {
 
 var sitesFlag = flag{"--sites", sitesFile}
 
-// proxyFlags leaves out sitesFlag.
+// proxyFlags leaves out sitesFlag and compressFlag, which are never copied to the user's file.
 func proxyFlags(first Settings) (flags []flag) {
 	trusted := first.TrustedProxies
 	if first.Listen != "" {
@@ -78,7 +81,11 @@ func applicationDropIn(site, first Settings) file {
 }
 
 func proxyFlagsDropIn(first Settings) file {
-	flags := append([]flag{sitesFlag}, proxyFlags(first)...)
+	flags := []flag{sitesFlag}
+	if first.Compress {
+		flags = append(flags, compressFlag)
+	}
+	flags = append(flags, proxyFlags(first)...)
 	text := generatedHeader(proxyEnv) + "[Service]\n" + environmentLine(envflags.Proxy, joinFlags(flags))
 	return file{name: localUnits + proxyUnit + flagsDropIn, text: text, mode: 0o644, unit: proxyUnit, overwrite: true}
 }

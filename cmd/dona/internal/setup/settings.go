@@ -29,17 +29,28 @@ type Settings struct {
 	Explore    string   `json:"explore,omitempty"`     // likewise, and by --browser
 	Removed    bool     `json:"removed,omitempty"`
 
+	ShortLastDrain bool `json:"short_last_drain,omitempty"` // set when a site is first set up
+
 	// Only the first site has these, which apply to all.
 	Listen         string   `json:"listen,omitempty"` // plain HTTP, instead of its Domains
 	ACMEURL        string   `json:"acme_url,omitempty"`
 	ACMEEmail      string   `json:"acme_email,omitempty"`
 	AccessLog      bool     `json:"access_log,omitempty"`
+	Compress       bool     `json:"compress,omitempty"` // set when a machine is first set up
 	TrustedProxies []string `json:"trusted_proxies,omitempty"`
 	Advertise      string   `json:"advertise,omitempty"` // at which other machines reach this one's host
 }
 
-// noProxies empties the list of trusted proxies.
-const noProxies = "none"
+// none clears a saved setting. An empty flag is an error, because it is usually an unset shell variable.
+const none = "none"
+
+// updated returns the value of a setting that none can clear.
+func updated(saved, requested string) string {
+	if requested == none {
+		return ""
+	}
+	return cmp.Or(requested, saved)
+}
 
 // Joined reports whether the machine uses the host and the proxy of another.
 func (s Settings) Joined() bool { return s.Remote != "" }
@@ -89,6 +100,7 @@ func (r Request) Validate() error {
 	if err := limits.OptionalName(r.Start); err != nil {
 		return fmt.Errorf("--start %w", err)
 	}
+	r.Health, r.ACMEEmail = updated("", r.Health), updated("", r.ACMEEmail)
 	return r.validate()
 }
 
@@ -117,9 +129,9 @@ func (s Settings) validate() error {
 	for _, text := range s.TrustedProxies {
 		_, notAddress := netip.ParseAddr(text)
 		_, notRange := netip.ParsePrefix(text)
-		isNone := text == noProxies && len(s.TrustedProxies) == 1
+		isNone := text == none && len(s.TrustedProxies) == 1
 		if notAddress != nil && notRange != nil && !isNone {
-			return fmt.Errorf("--trusted-proxy must be an IP address, a CIDR range or only %s, got %q", noProxies, text)
+			return fmt.Errorf("--trusted-proxy must be an IP address, a CIDR range or only %s, got %q", none, text)
 		}
 	}
 	for _, word := range slices.Concat(s.Command, s.TrustedProxies, []string{s.Health, s.HealthHost, s.ACMEURL, s.ACMEEmail}) {

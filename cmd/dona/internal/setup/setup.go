@@ -53,6 +53,9 @@ func NewPlan(ctx context.Context, m *Machine, r Request) (*Plan, error) {
 	if p.next, err = r.resolve(p.saved); err != nil {
 		return nil, err
 	}
+	if p.isNewProxy() {
+		p.next.First.Compress = true
+	}
 	p.Settings = p.next.find(r.Service)
 	p.Settings.Listen, p.Settings.Advertise = p.next.First.Listen, p.next.First.Advertise
 	if r.Remove {
@@ -66,7 +69,7 @@ func NewPlan(ctx context.Context, m *Machine, r Request) (*Plan, error) {
 
 func (p *Plan) planSite(ctx context.Context) error {
 	r, joined := p.request, p.Settings.Joined()
-	p.planUser(ctx)
+	p.planUsers(ctx)
 	if joined {
 		p.planJoin(r.Join)
 	} else if err := p.planHost(r.Advertise != ""); err != nil {
@@ -90,14 +93,16 @@ func (p *Plan) planSite(ctx context.Context) error {
 	p.planSave(p.next.with(interim))
 	p.addCommand("reload systemd", "systemctl", "daemon-reload")
 	if !joined {
-		p.planProxyStart()
+		p.planStart(socketUnit)
+		p.planStart(proxyUnit)
 	}
+	if r.Start != "" { // before the certificates, which require the DNS records to point here
+		p.planStart(p.Settings.Service + "@" + r.Start + ".service")
+	}
+	p.planCertificates()
 	if len(dropped) > 0 {
 		p.add("stop serving "+strings.Join(dropped, " and "), func(context.Context) error { return p.writeSites(p.next) })
 		p.planSave(p.next)
-	}
-	if r.Start != "" {
-		p.planStart(p.Settings.Service + "@" + r.Start + ".service")
 	}
 	return nil
 }
@@ -131,17 +136,6 @@ func (p *Plan) warnf(format string, args ...any) {
 	p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
 }
 
-func (p *Plan) planUser(ctx context.Context) {
-	name := p.Settings.Service
-	if p.machine.do(ctx, "id", "-u", name) != nil {
-		p.addCommand("create the user "+name, "useradd", "--system", "--user-group", "--no-create-home", "--comment", userComment,
-			"--home-dir", stateDir(name), "--shell", "/usr/sbin/nologin", name)
-	}
-	if dir := "/srv/" + name; !p.machine.exists(dir) {
-		p.addCommand("create "+dir, "install", "-d", "-m", "755", dir)
-	}
-}
-
 func (p *Plan) planApplication() error {
 	template, err := p.machine.read(runTemplate)
 	if err != nil {
@@ -160,7 +154,7 @@ func (p *Plan) planApplication() error {
 		p.warnf("from its next start, each version gets health checks for the host name %s; add that to the application's allowed hosts", s.HealthHost)
 	}
 	if changed && p.saved.serves(s.Service) {
-		p.warnf("running versions keep their settings until you run: systemctl restart '%s@*'. "+
+		p.warnf("running versions keep their settings until you run: systemctl try-restart '%s@*'. "+
 			"Every version gets the new ones at its next start; to change only one version, use /etc/dona/%[1]s@VARIANT.env instead", s.Service)
 	}
 	return p.planApplicationEnv()
@@ -180,10 +174,8 @@ func (p *Plan) planProxyFiles(served sites) error {
 	return p.planProxyEnv()
 }
 
-func (p *Plan) planProxyStart() {
-	p.planStart(socketUnit)
-	p.planStart(proxyUnit)
-	if p.Settings.Listen != "" {
+func (p *Plan) planCertificates() {
+	if p.Settings.Joined() || p.Settings.Listen != "" {
 		return
 	}
 	for _, domain := range p.Settings.Domains {

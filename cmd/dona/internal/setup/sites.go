@@ -62,11 +62,12 @@ func (s sites) withFirst(service string, anyName bool) sites {
 		return s
 	}
 	first.ACMEURL, first.ACMEEmail, first.AccessLog = old.ACMEURL, old.ACMEEmail, old.AccessLog
-	first.TrustedProxies, first.Advertise = old.TrustedProxies, old.Advertise
+	first.TrustedProxies, first.Advertise, first.Compress = old.TrustedProxies, old.Advertise, old.Compress
 	others := slices.DeleteFunc(slices.Clone(s.Others), func(site Settings) bool { return site.Service == service })
 	others = append(others, Settings{
 		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
 		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Explore: old.Explore, Removed: old.Removed,
+		ShortLastDrain: old.ShortLastDrain,
 	})
 	for i := range others {
 		if anyName {
@@ -145,11 +146,13 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 		s.Remote = r.Join.Remote
 		if isNew {
 			s.Command, s.Health, s.HealthHost = r.Join.Command, r.Join.Health, r.Join.HealthHost
+			s.ShortLastDrain = r.Join.ShortLastDrain
 		}
 	}
-	s.Service, s.Removed, s.Health = r.Service, false, cmp.Or(r.Health, s.Health)
+	s.Service, s.Removed, s.Health = r.Service, false, updated(s.Health, r.Health)
 	if isNew && !s.Joined() {
 		s.Explore = explore.Links
+		s.ShortLastDrain = true
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""
@@ -191,13 +194,13 @@ func (r Request) resolveShared(first Settings) Settings {
 	if first.Listen != "" {
 		first.ACMEURL, first.ACMEEmail = "", ""
 	}
-	first.ACMEURL, first.ACMEEmail = cmp.Or(r.ACMEURL, first.ACMEURL), cmp.Or(r.ACMEEmail, first.ACMEEmail)
+	first.ACMEURL, first.ACMEEmail = cmp.Or(r.ACMEURL, first.ACMEURL), updated(first.ACMEEmail, r.ACMEEmail)
 	first.Advertise = cmp.Or(r.Advertise, first.Advertise)
 	if r.SetsAccessLog {
 		first.AccessLog = r.AccessLog
 	}
 	if len(r.TrustedProxies) > 0 {
-		first.TrustedProxies = slices.DeleteFunc(slices.Clone(r.TrustedProxies), func(text string) bool { return text == noProxies })
+		first.TrustedProxies = slices.DeleteFunc(slices.Clone(r.TrustedProxies), func(text string) bool { return text == none })
 	}
 	return first
 }

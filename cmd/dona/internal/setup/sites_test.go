@@ -182,7 +182,7 @@ func TestProxyFlags(t *testing.T) {
 	m.setup(otherSite("blog", "blog.example.com"), "")
 	m.wantFile(proxyFlagsFile, `--trusted-proxy 192.0.2.0/24,2001:db8::1 --access-log -"`)
 	r = otherSite("blog")
-	r.SetsAccessLog, r.TrustedProxies = true, []string{noProxies}
+	r.SetsAccessLog, r.TrustedProxies = true, []string{none}
 	m.setup(r, "")
 	m.wantFile(proxyFlagsFile, `/acme"`)
 	m.wantRestarts(proxyUnit)

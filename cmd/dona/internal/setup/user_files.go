@@ -158,6 +158,11 @@ func (p *Plan) planUserFile(f *userFile) {
 // warnAboutOverrides covers the flags that this run sets.
 func (p *Plan) warnAboutOverrides(f *userFile, ignoresDefaults bool) {
 	r := p.request
+	for _, requested := range []flag{{"--health", r.Health}, {"--acme-email", r.ACMEEmail}} {
+		if requested.value == none && len(f.text.flagValues(f.flags, requested.name)) > 0 {
+			p.warnf("%s %s does not apply, because %s in %s has that flag; remove it there", requested.name, none, f.flags, f.name)
+		}
+	}
 	for _, generated := range f.next {
 		requested := !slices.Contains(f.old, generated) || slices.Contains([]string{r.Health, r.ACMEURL, r.ACMEEmail}, generated.value)
 		own := f.text.flagValues(f.flags, generated.name)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -68,10 +69,10 @@ override them. With another SERVICE and --domain, it adds a site behind the same
 	f := cmd.Flags()
 	f.StringSliceVar(&o.Domains, "domain", nil, "DNS name to serve on ports 443 and 80; repeatable")
 	f.StringVar(&o.Listen, "listen", "", "serve plain HTTP on this IP:PORT instead, behind another web server")
-	f.StringVar(&o.Health, "health", "", "path of the application that must return 2xx or 3xx (default: TCP connect)")
+	f.StringVar(&o.Health, "health", "", "path of the application that must return 2xx or 3xx, or none (default: TCP connect)")
 	f.BoolVar(&o.browser, "browser", false, "open the pages of each new version in Chromium, which you must install first; with false, only follow links")
 	f.StringVar(&o.ACMEURL, "acme-url", "", "ACME directory of the CA (default: Let's Encrypt)")
-	f.StringVar(&o.ACMEEmail, "acme-email", "", "contact address for the CA")
+	f.StringVar(&o.ACMEEmail, "acme-email", "", "contact address for the CA, or none")
 	f.BoolVar(&o.AccessLog, "access-log", false, "log every request to the journal of dona-proxy")
 	f.StringSliceVar(&o.TrustedProxies, "trusted-proxy", nil, "IP addresses or CIDR ranges of a CDN or load balancer whose X-Forwarded-* headers are kept, or none")
 	f.StringVar(&o.Advertise, "advertise", "", "IP address or DNS name at which other machines reach this one; makes the host listen on all addresses")
@@ -87,6 +88,9 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 	flags.Visit(func(f *pflag.Flag) {
 		if value := f.Value.String(); value == "" || value == "[]" { // usually an unset shell variable
 			err = fmt.Errorf("--%s must not be empty", f.Name)
+			if slices.Contains([]string{"health", "acme-email", "trusted-proxy"}, f.Name) {
+				err = fmt.Errorf("%w; to clear it, specify none", err)
+			}
 		} else if f.Name == "host" || f.Name == "identity" {
 			err = fmt.Errorf("--%s does not apply to dona setup; use --join for the host of another machine", f.Name)
 		}
@@ -164,6 +168,9 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 	}
 	if o.Remove {
 		return a.PrintResult(r, fmt.Sprintf(removedText, o.Service))
+	}
+	for _, note := range plan.Notes() {
+		a.Note(note)
 	}
 	if !o.Invite {
 		return a.PrintResult(r, nextSteps(plan.Settings))

@@ -1,0 +1,41 @@
+package setup
+
+import "fmt"
+
+// Setup turns these on only for a new machine or site, so that existing ones keep their behavior.
+var (
+	compressFlag  = flag{"--compress", ""}
+	lastDrainFlag = flag{"--last-drain-timeout", "1s"}
+)
+
+// isNewProxy is false on a machine that has only lost its saved settings.
+func (p *Plan) isNewProxy() bool {
+	return p.isFirstRun() && !p.next.First.Joined() && !p.machine.exists(proxyEnv)
+}
+
+// Notes reports the switches that this run turns on, and how to turn on those that are off.
+func (p *Plan) Notes() (notes []string) {
+	note := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+	site, env := p.Settings, applicationEnv(p.Settings.Service)
+	switch {
+	case site.Joined(), p.saved.First.Compress, p.machine.setsFlag(proxyEnv, "PROXY_ARGS", compressFlag.name):
+	case p.next.First.Compress:
+		note("The proxy compresses responses. To turn that off, add --compress=false to PROXY_ARGS in %s, and restart dona-proxy.", proxyEnv)
+	default:
+		note("To compress responses, add --compress to PROXY_ARGS in %s, and restart dona-proxy.", proxyEnv)
+	}
+	ownTimeout := p.machine.setsFlag(env, "RUN_ARGS", lastDrainFlag.name) || p.machine.setsFlag(env, "RUN_ARGS", "--drain-timeout")
+	switch {
+	case ownTimeout, p.saved.find(site.Service).ShortLastDrain:
+	case site.ShortLastDrain:
+		note("A restart of the only instance waits %s for open requests. To change that, add %s to RUN_ARGS in %s.", lastDrainFlag.value, lastDrainFlag.name, env)
+	default:
+		note("To restart the only instance without waiting for open streams, add %s to RUN_ARGS in %s.", joinFlags([]flag{lastDrainFlag}), env)
+	}
+	return notes
+}
+
+func (m *Machine) setsFlag(file, variable, name string) bool {
+	text, _ := m.read(file) // a missing file sets none
+	return len(envFile(text).flagValues(variable, name)) > 0
+}

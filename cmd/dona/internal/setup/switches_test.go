@@ -1,0 +1,66 @@
+package setup
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func (p *Plan) wantNotes(t *testing.T, parts ...string) {
+	t.Helper()
+	if notes := p.Notes(); !slices.EqualFunc(notes, parts, strings.Contains) {
+		t.Errorf("got the notes %q, want %q", notes, parts)
+	}
+}
+
+func (m *fakeMachine) wantNoFlag(file, name string) {
+	m.t.Helper()
+	if text := m.text(file); strings.Contains(text, name) {
+		m.t.Errorf("%s has %s:\n%s", file, name, text)
+	}
+}
+
+func TestNewMachineGetsTheSwitches(t *testing.T) {
+	m := newMachine(t)
+	m.setup(site("example.com"), "").wantNotes(t, "The proxy compresses", "waits 1s")
+	for _, r := range []Request{removal("web"), otherSite("shop", "shop.example.com")} {
+		m.setup(r, "")
+	}
+	m.setup(site(), "").wantNotes(t)
+	m.wantFile(proxyFlagsFile, "--compress")
+	m.wantFile(webFlags, "--last-drain-timeout 1s")
+}
+
+func TestExistingMachineGetsOnlyAdvice(t *testing.T) {
+	m := releasedMachine(t)
+	m.setup(site(), "").wantNotes(t, "add --compress to", "add --last-drain-timeout 1s to")
+	m.setup(otherSite("blog", "blog.example.com"), "").wantNotes(t, "add --compress to", "waits 1s")
+	m.wantNoFlag(webFlags, "--last-drain-timeout")
+	if err := os.Remove(m.path(stateFile)); err != nil {
+		t.Fatal(err)
+	}
+	m.setup(site("example.com"), "")
+	m.wantNoFlag(proxyFlagsFile, "--compress")
+
+	m = releasedMachine(t, "--sticky", "--sticky --compress=false", "--health /up", "--drain-timeout 1m --health /up")
+	m.setup(site(), "").wantNotes(t)
+}
+
+func TestNoneClearsASetting(t *testing.T) {
+	m := newMachine(t)
+	r := site("example.com")
+	r.Health, r.ACMEEmail = "/up", "ops@example.com"
+	m.setup(r, "")
+	r.Health, r.ACMEEmail = none, none
+	if err := r.Validate(); err != nil {
+		t.Fatal(err)
+	}
+	m.setup(r, "").wantWarnings(t, "running versions")
+	m.setup(site(), "").wantWarnings(t)
+	for file, name := range map[string]string{webEnv: "--health", webFlags: "--health", proxyEnv: "--acme-email", proxyFlagsFile: "--acme-email"} {
+		m.wantNoFlag(file, name)
+	}
+	m.put(webEnv, "RUN_ARGS=--health /mine\n")
+	m.setup(r, "").wantWarnings(t, "--health none does not apply")
+}
