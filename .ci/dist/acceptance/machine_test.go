@@ -22,7 +22,7 @@ import (
 // The test's network namespace has no route out, and the CA's name leads to Pebble.
 const (
 	caName    = "acme-v02.api.letsencrypt.org"
-	hostsFile = "127.0.0.1 localhost\n10.0.0.1 example.com\n10.0.0.253 elsewhere.example.com\n10.0.0.254 " + caName + "\n" +
+	hostsFile = "127.0.0.1 localhost\n10.0.0.1 example.com blog.example.com\n10.0.0.253 elsewhere.example.com\n10.0.0.254 " + caName + "\n" +
 		"10.0.0.4 example.org www.example.org blog.example.org shop.example.org\n" + cdnAddress + " cdn.example.org\n"
 	cdnAddress = "10.0.0.252"
 )

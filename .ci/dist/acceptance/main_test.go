@@ -17,11 +17,16 @@ import (
 	"time"
 )
 
-const root = "../../.."
+const (
+	root      = "../../.."
+	downloads = root + "/.cache/site-dependencies"
+)
 
 var (
 	artifacts = flag.String("dist", root+"/dist", "output directory of make dist")
 	programs  = []string{"dona", "dona-host", "proxy-gateway", "proxy-checker"}
+
+	withApplications = os.Getenv("DONA_TEST_APPS") == "1"
 )
 
 func TestMain(m *testing.M) {
@@ -31,6 +36,11 @@ func TestMain(m *testing.M) {
 	}
 	if os.Getenv(scratchVariable) != "" {
 		os.Exit(m.Run())
+	}
+	if withApplications { // the tests have no network
+		if out, err := local.try("testdata/download.sh", downloads); err != nil {
+			log.Fatalf("download the dependencies of the sites: %v\n%s", err, out)
+		}
 	}
 	dir, err := os.MkdirTemp("", "dist")
 	if err != nil {

@@ -51,6 +51,7 @@ func TestWebsiteRecovery(t *testing.T) {
 	}{
 		{"repair", r.repair}, {"exits", r.exits}, {"start timeout", r.startTimeout},
 		{"settings of one version", r.rolledBackSettings}, {"shared settings", r.sharedSettings}, {"retirement", r.retirement},
+		{"lost settings", r.lostSettings},
 	} {
 		if !t.Run(stage.name, stage.run) {
 			return
@@ -164,4 +165,11 @@ func (r recovery) retirement(t *testing.T) {
 	r.awaitEnd(t, "v1")
 	r.sh(t, "systemctl enable --now web@v1") // succeeds, and the host stops it again
 	r.awaitEnd(t, "v1")
+}
+
+func (r recovery) lostSettings(t *testing.T) {
+	const warning = "v5 loses the value of COMMAND, HEALTH_PATH, RUN_ARGS in /etc/dona/web@v4.env"
+	r.sh(t, "cp -r /srv/web/v1 /srv/web/v5; systemctl enable --now web@v5")
+	r.await(t, warning, "dona", "status", "web")
+	r.await(t, warning, "sh", "-c", "! dona rollout watch web --variant v5 --max-wait 1s")
 }

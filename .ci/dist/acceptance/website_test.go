@@ -31,8 +31,12 @@ def app(environ: dict[str, Any], start_response: Any) -> list[bytes]:
 // guide returns the command blocks of a section of the website guide.
 func guide(t *testing.T, heading string) []string { return guideBlocks(t, heading, "sh") }
 
-func guideBlocks(t *testing.T, heading, language string) (blocks []string) {
-	_, section, _ := strings.Cut(readFile(t, root+"/docs/guides/website.md"), "\n## "+heading+"\n")
+func guideBlocks(t *testing.T, heading, language string) []string {
+	return pageBlocks(t, "guides/website.md", heading, language)
+}
+
+func pageBlocks(t *testing.T, page, heading, language string) (blocks []string) {
+	_, section, _ := strings.Cut(readFile(t, root+"/docs/"+page), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(section, -1) {
 		blocks = append(blocks, match[1])
@@ -268,6 +272,7 @@ func (w *website) releaseFromCI(t *testing.T) {
 	job := local.with("env", "-C", scratch(t), "bash", "-ec")
 	version := "version=" + job.run(t, `git init -q; printf %s "$0" >app.py
 		echo 'import os; assert os.environ["SECRET"] == "kept" and os.getuid() != 0' >migrate.py
+		echo "python3 -m compileall -q ." >build; chmod +x build
 		git add .; git -c user.name=CI -c user.email=ci@example.com commit -qm Release; git rev-parse --short=12 HEAD`, application)
 	ssh := fmt.Sprintf(`ssh() { case $1 in *.1) dir=%q ;; *.2) dir=%q ;; esac; shift; %q run "$dir" sh -c "$*"; }; `, w.first.dir, w.second.dir, w.first.script)
 	w.withoutLoss(t, func() { t.Log(job.run(t, ssh+blocks[0])) })

@@ -1,0 +1,69 @@
+//go:build linux && systemd
+
+package acceptance
+
+import (
+	"flag"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var releases = flag.String("releases", "", "directory in which make compat has built the releases, for TestUpgradedServer")
+
+// TestUpgradedServer sets up a machine with the programs and units of a release, installs the
+// package and repeats the setup.
+func TestUpgradedServer(t *testing.T) {
+	if *releases == "" {
+		t.Skip("requires -releases")
+	}
+	for version, commit := range map[string]string{
+		"0.4.0": "9ab8ac8a73581b1d6e481f3c5205b37ef8f54cbc",
+		"0.5.0": "029097719a1ee8cdbed1b464dd07f4931d4487ce",
+	} {
+		t.Run(version, func(t *testing.T) { testUpgrade(t, commit) })
+	}
+}
+
+func testUpgrade(t *testing.T, commit string) {
+	const (
+		setup    = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -- python3 -m http.server -b 127.0.0.1 {port}"
+		request  = "curl -fsS -H 'Accept-Encoding: gzip' -o /dev/null -w '%{size_download} bytes' http://127.0.0.1:8080/app.js"
+		settings = "cat /etc/dona/{web,dona-proxy}.env /var/lib/dona/dona.yaml; systemctl show -p InvocationID dona-host web@v1; dona export web"
+	)
+	m := newOfflineMachine(t)
+	bin := filepath.Join(*releases, commit, "bin")
+	local.run(t, "cp", bin+"/dona", bin+"/dona-host", m.dir+"/share/")
+	m.sh(t, "dpkg --install dodona_*.deb; mv dona dona-host /usr/bin/")
+	for _, unit := range []string{"dona-host.service", "dona-proxy.service", "dona-run@.service"} {
+		m.write(t, "/usr/lib/systemd/system/"+unit, local.run(t, "git", "show", commit+":examples/deploy/systemd/"+unit))
+	}
+	m.write(t, "/srv/web/v1/app.js", strings.Repeat("start();\n", 1000))
+	m.sh(t, setup)
+	m.await(t, "9000 bytes", "sh", "-c", request)
+	before := m.sh(t, settings)
+
+	m.sh(t, "dpkg --install dodona_*.deb")
+	for _, command := range []string{"dona setup web", setup} {
+		if out := m.sh(t, command); strings.Count(out, "add --compress to") != 1 || strings.Contains(out, "warning") {
+			t.Errorf("want one line of advice and no warning:\n%s", out)
+		}
+	}
+	if after := m.sh(t, settings); after != before {
+		t.Errorf("before:\n%s\nafter:\n%s", before, after)
+	}
+	m.reboot(t)
+	m.await(t, "9000 bytes", "sh", "-c", request)
+	flags := m.sh(t, "systemctl show -p Environment dona-proxy web@v1")
+	if added := regexp.MustCompile(`--(bake|compress|explore|last-drain-timeout)`).FindString(flags); added != "" {
+		t.Errorf("the upgrade has turned on %s", added)
+	}
+
+	m.sh(t, `sed -i 's/^PROXY_ARGS="/&--compress /' /etc/dona/dona-proxy.env; systemctl restart dona-proxy`)
+	m.await(t, "Content-Encoding: gzip", "sh", "-c", request+" -D-")
+
+	// A move requires the name of a stopped version that has never had a rollout.
+	m.sh(t, "systemctl stop web@v1; systemctl restart dona-host")
+	m.await(t, "v1\n", "dona", "status", "web", "--stable")
+}
