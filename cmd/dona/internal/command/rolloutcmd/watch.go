@@ -164,6 +164,9 @@ func warnAboutRollout(a *cliapp.App, warned *render.Warned, st *donav1.RolloutSt
 // show prints one status: message with --json, view on a terminal, and otherwise line unless
 // it repeats an earlier one.
 func (w *watcher) show(message proto.Message, view render.Rollout, line, mark string) error {
+	if st := view.Status; st != nil {
+		st.Warnings = append(st.Warnings, sharedenv.LostSettings(st)...)
+	}
 	warnAboutRollout(w.App, &w.warned, view.Status)
 	switch {
 	case w.JSON:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -18,13 +19,16 @@ func Commands(a *cliapp.App) []*cobra.Command {
 }
 
 func statusCommand(a *cliapp.App) *cobra.Command {
-	var watch bool
+	var watch, stable bool
 	cmd := &cobra.Command{
 		Use:   "status [SERVICE]",
 		Short: "Show endpoints, weights, rollout and flags of one service or of all services",
 		Example: `  dona status
   dona status web --watch`,
 		Args: func(cmd *cobra.Command, args []string) error {
+			if stable && (watch || len(args) == 0) {
+				return cliapp.Usagef("dona status --stable requires a SERVICE, and cannot be combined with --watch")
+			}
 			if len(args) == 0 {
 				if watch {
 					return cliapp.Usagef("dona status --watch requires a SERVICE")
@@ -37,6 +41,8 @@ func statusCommand(a *cliapp.App) *cobra.Command {
 			switch {
 			case len(args) == 0:
 				return showOverview(a, c)
+			case stable:
+				return showStable(a, c, args[0])
 			case watch:
 				return watchStatus(a, c, args[0])
 			}
@@ -44,10 +50,12 @@ func statusCommand(a *cliapp.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			reply.Warnings = append(reply.Warnings, sharedenv.LostSettings(reply.GetRollout())...)
 			return a.Print(reply, func() []string { return a.Style().Status(reply) })
 		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "watch for changes")
+	cmd.Flags().BoolVar(&stable, "stable", false, "print only the name of the stable variant, which is empty before the first release")
 	return cmd
 }
 
@@ -118,6 +126,7 @@ func statusesOf(c *cliapp.Conn, list *donav1.ListServicesReply) (all []*donav1.S
 
 func watchStatus(a *cliapp.App, c *cliapp.Conn, service string) error {
 	return a.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
+		reply.Warnings = append(reply.Warnings, sharedenv.LostSettings(reply.GetRollout())...)
 		if a.JSON {
 			return false, a.PrintProto(reply)
 		}
