@@ -191,6 +191,14 @@ test-apps: ## release real applications, with and without mistakes; accepts TEST
 	@.ci/install chromium-headless-shell git ip nginx node npm unshare
 	$(APPS_TEST) -run '^TestInstall$$/$(value RUN)'
 	$(APPS_TEST) -run '^Test($(or $(TESTS),Releases|Explore|TwoTabs|Bake))$$/$(value RUN)' -exec "'$(CURDIR)/cmd/internal/systest/apps/testdata/isolate'"
+	$(if $(TESTS)$(value RUN),,if [ "$$EUID" = 0 ]; then $(MAKE) test-guides; else echo 'Skipped make test-guides, which requires root.'; fi)
+
+.PHONY: test-guides
+test-guides: dist-quick ## follow the website and Kubernetes guides with real sites; part of test-apps; requires root on Debian, pip and micromamba
+	@.ci/install $(SETUP_TOOLS) $(KUBE_TOOLS) node npm
+	DONA_TEST_APPS=1 $(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^Test(RealSites|PackagedBackup|UpgradedServer)$$' \
+	  ./acceptance -dist '$(CURDIR)/$(CACHE)/dist' -releases "$$(.ci/compat releases)"
+	DONA_TEST_APPS=1 $(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 15m -run '^TestWebsite$$' ./internal/e2e
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \

@@ -33,6 +33,9 @@ func runFlags(site, first Settings) (flags []flag) {
 	if site.ShortLastDrain {
 		flags = append(flags, lastDrainFlag)
 	}
+	if site.Bake {
+		flags = append(flags, bakeFlag)
+	}
 	if site.Explore != "" {
 		flags = append(flags, flag{"--explore", site.Explore})
 	}

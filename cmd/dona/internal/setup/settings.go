@@ -30,6 +30,7 @@ type Settings struct {
 	Removed    bool     `json:"removed,omitempty"`
 
 	ShortLastDrain bool `json:"short_last_drain,omitempty"` // set when a site is first set up
+	Bake           bool `json:"bake,omitempty"`             // likewise
 
 	// Only the first site has these, which apply to all.
 	Listen         string   `json:"listen,omitempty"` // plain HTTP, instead of its Domains

@@ -67,7 +67,7 @@ func (s sites) withFirst(service string, anyName bool) sites {
 	others = append(others, Settings{
 		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
 		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Explore: old.Explore, Removed: old.Removed,
-		ShortLastDrain: old.ShortLastDrain,
+		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake,
 	})
 	for i := range others {
 		if anyName {
@@ -153,6 +153,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 	if isNew && !s.Joined() {
 		s.Explore = explore.Links
 		s.ShortLastDrain = true
+		s.Bake = true
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""

@@ -5,6 +5,7 @@ import "fmt"
 // Setup turns these on only for a new machine or site, so that existing ones keep their behavior.
 var (
 	compressFlag  = flag{"--compress", ""}
+	bakeFlag      = flag{"--bake", "24h"}
 	lastDrainFlag = flag{"--last-drain-timeout", "1s"}
 )
 
@@ -31,6 +32,13 @@ func (p *Plan) Notes() (notes []string) {
 		note("A restart of the only instance waits %s for open requests. To change that, add %s to RUN_ARGS in %s.", lastDrainFlag.value, lastDrainFlag.name, env)
 	default:
 		note("To restart the only instance without waiting for open streams, add %s to RUN_ARGS in %s.", joinFlags([]flag{lastDrainFlag}), env)
+	}
+	switch {
+	case site.Joined(), p.saved.find(site.Service).Bake, p.machine.setsFlag(env, "RUN_ARGS", bakeFlag.name):
+	case site.Bake:
+		note("A replaced version keeps running as the fallback until visitors have used the new one, for up to %s. To turn that off, add --bake 0 to RUN_ARGS in %s.", bakeFlag.value, env)
+	default:
+		note("To release faster, and keep a fallback until visitors have used a new version, add --rehearse %s to RUN_ARGS in %s.", joinFlags([]flag{bakeFlag}), env)
 	}
 	return notes
 }

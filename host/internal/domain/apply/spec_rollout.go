@@ -150,6 +150,7 @@ func checkPart(v strict.Value, copyPart func(*donav1.StartRolloutRequest)) {
 	t := defaultTemplate()
 	t.MaxLatencyMs = 1 // latency_percentile requires a latency limit
 	copyPart(t)
+	t.BakeSeconds = nil // it is valid only together with other settings
 	var invalid *refusal.Error
 	if errors.As(rollout.CheckPlan(t), &invalid) {
 		keys := fileKeys(strings.Replace(invalid.Field, "analysis[0]", "analysis", 1))

@@ -25,6 +25,9 @@ func stableVariant(reply *donav1.StatusReply) string {
 	if rollout != nil && !render.Ended(rollout.GetState()) {
 		return rollout.GetStableVariant()
 	}
+	if bake := rollout.GetBake(); bake != nil { // its fallback may have the traffic for a test
+		return bake.GetVariant()
+	}
 	weights := config.GetLastResort().GetWeights() // as they were before a failover
 	if len(weights) == 0 {
 		weights = config.GetWeights()
