@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/cadence"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -76,6 +77,9 @@ func (c *Checker) Run(ctx context.Context) error {
 				c.done <- r
 				c.release(t)
 			})
+		}
+		if next == longSleep {
+			next = cadence.Until(longSleep)
 		}
 		timer := time.NewTimer(next)
 		select {

@@ -20,7 +20,7 @@ func (p *Pool) plan(ctx context.Context) {
 	}
 	config := store.WatchKeys(ctx, p.o.Store, configKey, func(key string) (string, bool) { return key, true })
 	planner.Run(ctx, planner.Options{
-		Store: p.o.Store, Source: &planSource{pool: p, config: config}, Compiler: p.o.Compiler,
+		Store: p.o.Store, Source: &planSource{pool: p, config: config}, Compiler: p.o.Compiler, Changes: p.o.Store.Watch(ctx, "pool/"),
 		Kind: "routing", Host: p.o.HostID, Interval: 250 * time.Millisecond, Logger: p.log,
 	})
 }

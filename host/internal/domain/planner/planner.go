@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/cadence"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -80,6 +81,7 @@ type Options struct {
 	Kind     string          // "service" or "routing"; prefixes the scope that plugins see
 	Host     string          // identifies this host in claims
 	Interval time.Duration   // between polls
+	Changes  <-chan struct{} // receives when Poll may find a change, which allows fewer polls; may be nil
 	Retry    <-chan struct{} // retries failed compilations early; may be nil
 	Logger   hclog.Logger
 }
@@ -146,6 +148,7 @@ type result struct {
 type planner struct {
 	Options
 	process string
+	pace    cadence.Poller
 	scopes  map[string]*scope
 	due     map[*scope]time.Time
 }
@@ -153,6 +156,7 @@ type planner struct {
 // Run plans until ctx ends, and waits for the compilations in flight.
 func Run(ctx context.Context, o Options) {
 	p := &planner{Options: o, process: rand.Text(), scopes: map[string]*scope{}, due: map[*scope]time.Time{}}
+	p.pace = cadence.Poller{Interval: o.Interval, Changes: o.Changes}
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	poll, upgrades := time.NewTicker(o.Interval), time.NewTicker(time.Second)
@@ -169,6 +173,9 @@ func Run(ctx context.Context, o Options) {
 				results <- r
 			})
 		}
+		if len(p.due) > 0 && p.pace.Resting() != nil { // polls also start the scopes that become due
+			poll.Reset(p.pace.Wake())
+		}
 		select {
 		case <-ctx.Done():
 			return
@@ -177,6 +184,8 @@ func Run(ctx context.Context, o Options) {
 			p.finish(r)
 		case <-poll.C:
 			poll.Reset(p.poll(ctx))
+		case <-p.pace.Resting():
+			poll.Reset(p.pace.Wake())
 		case <-upgrades.C:
 			p.detectUpgrades()
 		case <-o.Retry:
@@ -196,6 +205,7 @@ func (p *planner) poll(ctx context.Context) time.Duration {
 		if ctx.Err() == nil {
 			p.Logger.Error("cannot read changes for planning; retrying", "error", err)
 		}
+		p.pace.Wake() // so that no notification shortens the delay
 		return retryDelay
 	}
 	for name, change := range changes {
@@ -214,7 +224,7 @@ func (p *planner) poll(ctx context.Context) time.Duration {
 			p.schedule(s, time.Now())
 		}
 	}
-	return p.Interval
+	return p.pace.Polled()
 }
 
 // schedule makes a scope due no later than at.
