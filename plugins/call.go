@@ -35,7 +35,8 @@ type Identity struct {
 
 // Call runs do with a connection to the plugin, when it is ready, with the
 // instance configured, and within the deadline of its kind, of its settings and
-// of ctx, whichever is first. It never waits for a plugin to start.
+// of ctx, whichever is first. It waits for a plugin to start only after Options.IdleTimeout
+// has stopped it.
 //
 // Errors: ErrUnknown, ErrAway, ErrExhausted, ErrDeadline, *ConfigError,
 // *AnswerError and *CallError, and the error of ctx. do may run twice, when the
@@ -54,7 +55,7 @@ func (h *Host) CallWithin(ctx context.Context, within time.Duration, id ID, in I
 		return Identity{}, err
 	}
 	began := time.Now()
-	g, err := s.acquire()
+	g, err := s.acquire(ctx)
 	if err != nil {
 		h.metrics.observe(id, method, "away", time.Since(began))
 		return Identity{}, err

@@ -70,8 +70,13 @@ func (h *Host) applyList(run Run, apply func([]ID)) {
 
 // runOnce is the Run that the catalog is given.
 func (h *Host) runOnce(ctx context.Context, file File, most int) (runner.Outcome, error) {
+	dog, release, err := h.dog.hold()
+	if err != nil {
+		return runner.Outcome{}, err
+	}
+	defer release()
 	dir := h.nextDir()
-	return runOnce(ctx, file, most, dir, func(pgid int) { h.watch(pgid, dir) }, h.unwatch)
+	return runOnce(ctx, file, most, dir, func(pgid int) { dog.Add(pgid, dir) }, dog.Remove)
 }
 
 // RunAlone is the Run of programs without a Host: nobody ends what it runs when they

@@ -21,6 +21,7 @@ import (
 
 	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/runner"
+	"github.com/dodona-project/dodona/plugins/watchdog"
 	"github.com/dodona-project/dodona/sdk/plugin/schema"
 	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
@@ -59,8 +60,7 @@ type launch struct {
 	carry     []Instance // what the generation before was told of, last used first
 	logger    hclog.Logger
 	meter     *callMeter
-	started   func(pgid int, dir string)
-	ended     func(pgid int)
+	dog       *sharedWatchdog
 	dropped   func(lines int)
 }
 
@@ -74,6 +74,9 @@ type generation struct {
 	conn    *grpc.ClientConn // nil before the handshake
 	output  *output
 	born    time.Time
+
+	watchdog        *watchdog.Client
+	releaseWatchdog func()
 
 	heldBack error // why this version was started instead of the pinned one
 
@@ -91,14 +94,20 @@ type generation struct {
 	mu       sync.Mutex
 	closing  bool
 	inflight int
+	lastUsed time.Time
 	idle     chan struct{} // closed when closing and nothing is in flight
 }
 
 // start runs the whole transaction. When it fails, nothing of the process is
 // left and the error has its last words.
 func start(ctx context.Context, l launch) (*generation, error) {
+	dog, release, err := l.dog.hold()
+	if err != nil {
+		l.file.close()
+		return nil, err
+	}
 	g := &generation{
-		launch: l, born: time.Now(),
+		launch: l, born: time.Now(), watchdog: dog, releaseWatchdog: release,
 		healthy: make(chan struct{}, 1), recycle: make(chan string, 1),
 		idle: make(chan struct{}), instances: newInstances(),
 	}
@@ -113,6 +122,7 @@ func start(ctx context.Context, l launch) (*generation, error) {
 		g.discard()
 		return nil, g.explain(err)
 	}
+	g.lastUsed = time.Now()
 	return g, nil
 }
 
@@ -245,8 +255,8 @@ func (g *generation) clientConfig(tmp string, catch *connCatcher) *goplugin.Clie
 				ReadPaths:    g.config.ReadPaths,
 				Stderr:       g.output.stderr,
 				Stdout:       g.output.stdout,
-				Started:      func(pgid int) { g.started(pgid, g.dir) },
-				Ended:        g.ended,
+				Started:      func(pgid int) { g.watchdog.Add(pgid, g.dir) },
+				Ended:        g.watchdog.Remove,
 			}, cmd.Env)
 			g.process.Store(p)
 			return p, nil

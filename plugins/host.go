@@ -19,7 +19,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/dodona-project/dodona/plugins/watchdog"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/plugin/schema"
 )
@@ -57,7 +56,7 @@ type Host struct {
 
 	run        *runDir
 	dirs       atomic.Uint64
-	dog        *watchdog.Client
+	dog        *sharedWatchdog
 	loops      sync.WaitGroup
 	background sync.WaitGroup // old generations that drain
 	stopOnce   sync.Once
@@ -148,12 +147,13 @@ func (h *Host) Start(context.Context) error {
 	if err != nil {
 		return err
 	}
-	dog, err := watchdog.Start(h.options.Exe, h.options.Logger.Named("watchdog"))
+	dog := &sharedWatchdog{exe: h.options.Exe, runDir: run.path, logger: h.options.Logger.Named("watchdog")}
+	_, release, err := dog.hold()
 	if err != nil {
 		run.close()
 		return err
 	}
-	dog.Add(0, run.path)
+	release()
 	h.run, h.dog = run, dog
 	h.events = newEvents(h.options.Logger, h.options.OnEvent)
 	h.mu.Lock()
@@ -199,7 +199,7 @@ func (h *Host) Stop(ctx context.Context) {
 		case <-ctx.Done():
 		case <-time.After(stopWait):
 		}
-		h.dog.Close() // ends what is left
+		h.dog.close() // ends what is left
 		h.run.close()
 		if c, ok := h.options.Catalog.(io.Closer); ok {
 			_ = c.Close()
@@ -214,9 +214,6 @@ func (h *Host) stopping() bool { return h.ctx.Err() != nil }
 func (h *Host) nextDir() string {
 	return filepath.Join(h.run.path, "g"+strconv.FormatUint(h.dirs.Add(1), 36))
 }
-
-func (h *Host) watch(pgid int, dir string) { h.dog.Add(pgid, dir) }
-func (h *Host) unwatch(pgid int)           { h.dog.Remove(pgid) }
 
 func (h *Host) takeRestart() time.Duration {
 	h.budgetMu.Lock()
@@ -329,7 +326,7 @@ func (h *Host) Reset(kind Kind, name string) error {
 		return err
 	}
 	s.mu.Lock()
-	s.reset = s.current == nil
+	s.reset = s.current == nil && s.suspended == nil
 	s.ends = nil
 	if s.reset && !h.stopping() {
 		s.setLocked(StateStarting, "") // seen at once by who looks or awaits
@@ -392,7 +389,7 @@ func (h *Host) Validate(ctx context.Context, id ID, config *structpb.Struct) err
 			return err
 		}
 	}
-	g, err := s.acquire()
+	g, err := s.acquire(ctx)
 	if err != nil {
 		s.mu.Lock()
 		last = s.schema
@@ -431,7 +428,7 @@ func (h *Host) WatchdogPID() (pid, starts int) {
 	if !h.started.Load() {
 		return 0, 0
 	}
-	return h.dog.PID()
+	return h.dog.pid()
 }
 
 // Watch returns a channel that receives after the state of any plugin has

@@ -29,6 +29,7 @@ func (g *generation) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inflight--
+	g.lastUsed = time.Now()
 	if g.closing && g.inflight == 0 {
 		close(g.idle)
 	}
@@ -123,4 +124,5 @@ func (g *generation) end(grace time.Duration) {
 func (g *generation) remove() {
 	_ = image.Remove(g.dir)
 	g.file.close()
+	g.releaseWatchdog()
 }

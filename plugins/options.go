@@ -52,6 +52,11 @@ type Options struct {
 	// fails. Default: they are forgotten at a restart.
 	StateFile string
 
+	// IdleTimeout stops the process of a built-in that has had no call for this long, so built-ins
+	// must keep no state between calls. The plugin stays ready, and its next call waits for a new
+	// process. Probes, exec, and required or restricted plugins keep running. Default: never.
+	IdleTimeout time.Duration
+
 	Backoff Backoff
 	Limits  Limits
 

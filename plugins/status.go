@@ -4,6 +4,22 @@ import donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
 // What a supervisor tells of its plugin: to operators, and to the audit log.
 
+// State is where a plugin is.
+type State string
+
+// The states. Only ready ones take calls.
+const (
+	StateReady       State = "ready"
+	StateStarting    State = "starting"
+	StateBackoff     State = "backoff"     // comes back by itself
+	StateQuarantined State = "quarantined" // exited too often: retried periodically, and on reset or reload
+	StateRejected    State = "rejected"    // cannot be started: comes back after a reset or reload
+	StateDraining    State = "draining"
+	StateStopped     State = "stopped" // not used yet, or the host stops
+)
+
+var states = []State{StateReady, StateStarting, StateBackoff, StateQuarantined, StateRejected, StateDraining, StateStopped}
+
 func (s *supervisor) status() *donav1.PluginStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,8 +72,8 @@ func (h *Host) Available(id ID) error {
 		h.look()
 		return err
 	}
-	g, err := s.acquire()
-	if err == nil {
+	g, _, err := s.tryAcquire()
+	if g != nil {
 		g.leave()
 	}
 	return err

@@ -30,7 +30,7 @@ func TestStopHasADeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
 		defer close(stuck)
-		h := &Host{run: run, dog: dog, cancel: func() {}}
+		h := &Host{run: run, dog: &sharedWatchdog{client: dog}, cancel: func() {}}
 		h.events = newEvents(hclog.NewNullLogger(), func(Event) { <-stuck })
 		h.events.emit(Event{})
 		h.loops.Go(func() { <-stuck })

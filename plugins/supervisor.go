@@ -13,22 +13,6 @@ import (
 	"github.com/dodona-project/dodona/sdk/plugin/schema"
 )
 
-// State is where a plugin is.
-type State string
-
-// The states. Only ready ones take calls.
-const (
-	StateReady       State = "ready"
-	StateStarting    State = "starting"
-	StateBackoff     State = "backoff"     // comes back by itself
-	StateQuarantined State = "quarantined" // exited too often: retried periodically, and on reset or reload
-	StateRejected    State = "rejected"    // cannot be started: comes back after a reset or reload
-	StateDraining    State = "draining"
-	StateStopped     State = "stopped" // not used yet, or the host stops
-)
-
-var states = []State{StateReady, StateStarting, StateBackoff, StateQuarantined, StateRejected, StateDraining, StateStopped}
-
 const (
 	notUsed      = "not used yet"
 	processEnded = "the process exited"
@@ -64,6 +48,7 @@ type supervisor struct {
 	note      string      // what an operator should know besides
 	gone      bool        // the host has forgotten it
 	current   *generation // nil unless it takes calls
+	suspended *suspension // nil unless it is idle
 	version   string
 	file      File           // what was last started, or was to be
 	unfound   bool           // there was nothing to start the last time
@@ -131,17 +116,6 @@ func (s *supervisor) deadline(requested time.Duration) time.Duration {
 	return d
 }
 
-// acquire returns the generation for one call; the caller leaves it.
-func (s *supervisor) acquire() (*generation, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.wantLocked()
-	if s.current != nil && s.state == StateReady && s.current.enter() {
-		return s.current, nil
-	}
-	return nil, s.awayLocked()
-}
-
 func (s *supervisor) awayLocked() error {
 	if s.reason != "" {
 		return fmt.Errorf("plugin %s is %s (%s): %w", s.id, s.state, s.reason, ErrAway)
@@ -160,6 +134,10 @@ func (s *supervisor) setLocked(state State, reason string) {
 		return
 	}
 	s.state, s.reason = state, reason
+	if s.suspended != nil {
+		close(s.suspended.ended)
+		s.suspended = nil
+	}
 	if s.gone {
 		return
 	}
@@ -177,7 +155,9 @@ func (s *supervisor) run(ctx context.Context) {
 	for s.awaitWanted(ctx) {
 		s.mu.Lock()
 		s.reset = false // the start that comes is what it asked for
-		s.setLocked(StateStarting, "")
+		if s.suspended == nil {
+			s.setLocked(StateStarting, "")
+		}
 		s.mu.Unlock()
 		g, err := s.launch(ctx, nil)
 		if ctx.Err() != nil {
@@ -198,6 +178,8 @@ func (s *supervisor) run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
+		case errors.Is(err, errIdle):
+			s.awaitDemand(ctx)
 		case errors.As(err, &forever):
 			s.reject(ctx, err)
 		default:
@@ -234,12 +216,14 @@ func (s *supervisor) awaitWanted(ctx context.Context) bool {
 func (s *supervisor) start(ctx context.Context, file File) (*generation, error) {
 	l := s.launchOf(file)
 	s.mu.Lock()
-	s.number++
-	s.starts++
+	if !s.resumingLocked() {
+		s.number++
+		s.starts++
+		s.host.metrics.starts.WithLabelValues(string(s.id.Kind), s.id.Name).Inc()
+	}
 	l.number, l.carry = s.number, s.carry
 	s.mu.Unlock()
 	l.meter = s.host.metrics.callMeter(s.id)
-	s.host.metrics.starts.WithLabelValues(string(s.id.Kind), s.id.Name).Inc()
 	if s.config().Restricted && restrict.LandlockVersion() == 0 {
 		s.logger.Warn("Landlock is unavailable; the restricted plugin has the same file access as the host's user")
 	}
@@ -252,7 +236,7 @@ func (s *supervisor) launchOf(file File) launch {
 		id: s.id, file: file, config: config,
 		limits: s.host.options.Limits.forPlugin(config), version: s.host.options.HostVersion,
 		dir: s.host.nextDir(), exe: s.host.options.Exe, protocols: s.host.protocols, logger: s.logger,
-		started: s.host.watch, ended: s.host.unwatch,
+		dog: s.host.dog,
 		dropped: func(n int) {
 			s.host.metrics.lines.WithLabelValues(string(s.id.Kind), s.id.Name).Add(float64(n))
 		},
@@ -265,6 +249,7 @@ func (s *supervisor) publish(g *generation) {
 		s.host.accepted.set(s.id, g.file)
 	}
 	s.mu.Lock()
+	resumed := s.resumingLocked()
 	s.current, s.reset = g, false
 	s.version = g.description.version
 	s.schema = g.schema()
@@ -276,6 +261,10 @@ func (s *supervisor) publish(g *generation) {
 	s.setLocked(h.state(), h.reason)
 	s.mu.Unlock()
 	s.host.notices.notify()
+	if resumed {
+		s.logger.Debug("idle plugin resumed", "pid", g.pid(), "took", time.Since(g.born))
+		return
+	}
 	s.logger.Info("plugin is ready", "version", g.description.version, "generation", g.number, "pid", g.pid(), "took", time.Since(g.born))
 	why := ""
 	if s.config().OverrideBuiltin {
@@ -312,6 +301,11 @@ func (s *supervisor) serve(ctx context.Context, g *generation) error {
 			defer cancel()
 			g.stop(drain)
 			return ctx.Err()
+		case <-s.idleTimer(g):
+			if next == nil && s.suspend(g) {
+				return errIdle
+			}
+			continue
 		case <-g.healthy:
 			h := g.health.Load()
 			s.set(h.state(), h.reason)

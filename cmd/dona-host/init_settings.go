@@ -19,7 +19,7 @@ import (
 // The host flags that init accepts and writes to the configuration.
 var (
 	initValueFlags = []string{"trust-domain", "grpc-listen", "http-listen", "bootstrap-listen", "bootstrap-reach",
-		"store", "redis-cluster", "redis-replicas", "redis-server-name", "redis-sentinel-user", "identity-operator-ttl", "identity-renew-grace"}
+		"store", "redis-cluster", "redis-replicas", "redis-server-name", "redis-sentinel-user", "identity-operator-ttl", "identity-renew-grace", "plugins-idle-timeout"}
 	initPathFlags = []string{"redis-password-file", "redis-sentinel-password-file", "redis-ca-file", "redis-cert-file", "redis-key-file",
 		"identity-ca-cert", "identity-ca-key", "attestation-key"}
 )

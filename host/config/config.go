@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/support/redistarget"
@@ -94,6 +95,8 @@ type Config struct {
 	PluginBackoff Backoff
 	Plugins       map[string]Plugin // by "<kind>/<name>"
 
+	PluginIdleTimeout time.Duration // 0 = never
+
 	Warnings []Problem // about values that are valid but probably unintended
 }
 
@@ -154,7 +157,7 @@ const (
 	maxSocketPath  = 107 // the system's bound
 )
 
-var trustDomain = regexp.MustCompile(`^[a-z0-9]([a-z0-9._-]{0,253}[a-z0-9])?$`)
+var trustDomain = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([a-z0-9._-]{0,253}[a-z0-9])?$`) })
 
 // Settings lists every setting but those of single plugins.
 func Settings() []Setting {
@@ -281,7 +284,7 @@ func Settings() []Setting {
 		{Key: "trust_domain", Flag: "trust-domain", Default: "dona.local",
 			Help: "SPIFFE trust domain; also part of each audit chain's initial hash",
 			set: func(c *Config, v string) error {
-				if !trustDomain.MatchString(v) {
+				if !trustDomain().MatchString(v) {
 					return fmt.Errorf("must be 1 to 255 characters from a-z, 0-9 and ._-, got %q", short(v))
 				}
 				c.TrustDomain = v
@@ -364,6 +367,9 @@ func Settings() []Setting {
 		{Key: "plugins.attach", Flag: "attach", Default: "",
 			Help: "comma-separated KIND/NAME=SOCKET of plugins started with --attach, such as in a debugger; requires --dev",
 			set:  attach},
+		{Key: "plugins.idle_timeout", Flag: "plugins-idle-timeout", Default: "0s",
+			Help: "stop the process of a built-in plugin that has had no call for this long; 0s keeps it running",
+			set:  duration(func(c *Config) *time.Duration { return &c.PluginIdleTimeout }, 0, 24*time.Hour)},
 		{Key: "plugins.backoff.min", Flag: "plugins-backoff-min", Default: "250ms",
 			Help: "minimum delay before restarting a plugin",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginBackoff.Min }, 10*time.Millisecond, time.Hour)},

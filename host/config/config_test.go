@@ -199,7 +199,7 @@ func TestBadFiles(t *testing.T) {
 		{"two identities", "controlPlane: {tls: {cert: a, key: b, ca: c}}\nidentity: {dir: /x}\n", ":1:28", "controlPlane.tls.cert", "identity.dir"},
 		{"an identity without TLS", "controlPlane: {tls: {mode: disabled, cert: a, key: b, ca: c}}\n", ":1:44", "controlPlane.tls.cert", "cannot be combined with controlPlane.tls.mode disabled"},
 		{"probe key", "dev: true\nplugins:\n  probe:\n    a: {nope: 1}\n", ":4:9", "plugins.probe.a.nope", "valid keys:"},
-		{"plugin kind", "dev: true\nplugins:\n  nope: {}\n", ":3:3", "plugins.nope", "valid keys: analysis, attach, backoff, dir, probe, run_dir, signing_keys_file, strategy"},
+		{"plugin kind", "dev: true\nplugins:\n  nope: {}\n", ":3:3", "plugins.nope", "valid keys: analysis, attach, backoff, dir, idle_timeout, probe, run_dir, signing_keys_file, strategy"},
 	} {
 		c, problems := load(t, tc.file, nil, nil)
 		if c != nil || len(problems) != 1 {

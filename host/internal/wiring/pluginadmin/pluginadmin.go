@@ -77,7 +77,7 @@ func New(o Options) (*Manager, error) {
 		Logger: o.Logger.Named("plugins"), HostVersion: o.Version, Builtins: builtin.All(), Registerer: o.Registerer,
 		Backoff: plugins.Backoff{Min: c.PluginBackoff.Min, Max: c.PluginBackoff.Max},
 		Plugins: settings, Attached: map[plugins.ID]string{}, RunDir: c.PluginRunDir, OnEvent: m.auditEvent,
-		InUse: m.inUse, StateFile: filepath.Join(c.DataDir, "plugins.accepted"),
+		InUse: m.inUse, StateFile: filepath.Join(c.DataDir, "plugins.accepted"), IdleTimeout: c.PluginIdleTimeout,
 	}
 	for text, socket := range c.Attach {
 		kind, name, _ := strings.Cut(text, "/")
