@@ -36,9 +36,12 @@ const (
 )
 
 // gcPercent lets a small or busy host grow by 80% between collections. A large one, whose
-// memory is mostly idle streams, grows by as little as 30%.
+// memory is mostly idle streams, grows by as little as 30%, and so does one that allocates little.
 func gcPercent(live, garbageRate float64) int {
-	const minAllowance, minSeconds = 48 << 20, 4
+	const minAllowance, minSeconds, idleRate = 48 << 20, 4, 256 << 10
+	if garbageRate < idleRate {
+		return 30
+	}
 	return int(min(max(100*max(minAllowance, minSeconds*garbageRate)/live, 30), 80))
 }
 

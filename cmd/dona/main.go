@@ -5,6 +5,8 @@ package main
 import (
 	"context"
 	"os"
+	"runtime"
+	"runtime/debug"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cli"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
@@ -12,5 +14,19 @@ import (
 
 func main() {
 	pid1.Supervise()
+	if len(os.Args) > 1 && (os.Args[1] == "run" || os.Args[1] == "register") {
+		shrinkRuntime()
+	}
 	os.Exit(cli.Main(context.Background(), os.Args[1:]))
+}
+
+// shrinkRuntime suits the commands that run beside every instance and carry no traffic. A second
+// thread would only search for work at each timer. The application does not inherit these settings.
+func shrinkRuntime() {
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(1)
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(25)
+	}
 }

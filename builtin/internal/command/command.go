@@ -15,6 +15,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -48,7 +49,9 @@ const (
 )
 
 // safeValue cannot be an option, a path or shell syntax, even in a careless script.
-var safeValue = regexp.MustCompile(`^(?:[A-Za-z0-9:][A-Za-z0-9._:+-]{0,300}|\[[0-9A-Fa-f:.]+\]:\d+|)$`)
+var safeValue = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?:[A-Za-z0-9:][A-Za-z0-9._:+-]{0,300}|\[[0-9A-Fa-f:.]+\]:\d+|)$`)
+})
 
 // A Command is ready to run.
 type Command struct {
@@ -85,7 +88,7 @@ func (c Command) Expand(values map[string]string) (args []string, err error) {
 		if strings.HasSuffix(name, "_addresses") {
 			parts = strings.Split(value, " ")
 		}
-		if slices.ContainsFunc(parts, func(part string) bool { return !safeValue.MatchString(part) }) {
+		if slices.ContainsFunc(parts, func(part string) bool { return !safeValue().MatchString(part) }) {
 			return nil, fmt.Errorf("%s %.64q cannot be passed to a command: it must start with a letter or digit and contain only those and ._:+-", name, value)
 		}
 	}

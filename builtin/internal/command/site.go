@@ -18,7 +18,7 @@ func (c Command) writeSite(dir string, env map[string]string) error {
 	}
 	var host, scheme, headers string
 	// The name may come from visitors, so an unsafe one counts as unknown.
-	if u, err := url.Parse(*c.Site); err == nil && u.Host != "" && safeValue.MatchString(u.Host) {
+	if u, err := url.Parse(*c.Site); err == nil && u.Host != "" && safeValue().MatchString(u.Host) {
 		host, scheme = u.Host, u.Scheme
 		headers = fmt.Sprintf(forwardingHeaders, host, scheme)
 	}

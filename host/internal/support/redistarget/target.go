@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // MaxReplicas limits the number of replicas that must confirm a durable write.
@@ -46,8 +47,8 @@ type Target struct {
 const urlForms = "redis://[user@]host[:port][/db], redis+sentinel://[user@]host:port,host:port/master[/db] or redis+cluster://[user@]host:port,host:port; rediss for TLS"
 
 var clusterName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
-var name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) // of a user or a master
-var hostName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?$`)
+var name = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) }) // of a user or a master
+var hostName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?$`) })
 
 // ParseURL parses the forms
 //
@@ -90,7 +91,7 @@ func ParseURL(text string) (Target, error) {
 		if password {
 			return bad("must not contain a password, which logs and process lists would expose; put it in a file with mode 0600 and set store.redis.password_file")
 		}
-		if !name.MatchString(user) {
+		if !name().MatchString(user) {
 			return bad("user must be 1 to 128 characters from letters, digits and ._-; expected %s", urlForms)
 		}
 		t.User, hosts = user, hosts[at+1:]
@@ -107,7 +108,7 @@ func ParseURL(text string) (Target, error) {
 	}
 	if t.Kind == Sentinel {
 		t.Master, path, hasPath = strings.Cut(path, "/")
-		if !name.MatchString(t.Master) {
+		if !name().MatchString(t.Master) {
 			return bad("master %.64q is not a valid Sentinel master name; expected %s", t.Master, urlForms)
 		}
 	}
@@ -139,7 +140,7 @@ func address(text, port string) (string, error) {
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
 		return "", errors.New("must have a port between 1 and 65535")
 	}
-	if _, err := netip.ParseAddr(host); err != nil && !hostName.MatchString(host) || strings.Contains(host, "%") {
+	if _, err := netip.ParseAddr(host); err != nil && !hostName().MatchString(host) || strings.Contains(host, "%") {
 		return "", errors.New("has no host name or IP address")
 	}
 	return net.JoinHostPort(host, port), nil
