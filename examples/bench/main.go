@@ -79,6 +79,7 @@ var jobs = append([]job{
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
 	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
 	{"rehearsal", "dona proxy with and without remembering pages, 1 KiB responses", only(rehearsalJob), false},
+	{"idle", "three sites without visitors, after a release of each", idleJob, false},
 	{"verdict", "the verdicts of each gate on uneven traffic", verdictJob, false},
 	{"rollout", "simulated rollouts with declared routes", rolloutJob, false},
 	{"plugin", "a unary call of 128 bytes to a plugin process over a unix socket; starts, memory, instances", only(pluginJob), false},

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/cadence"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -36,6 +37,7 @@ type variantsServer struct {
 
 	mu    sync.Mutex
 	feeds map[variantKey]*variantFeed // nil unless poll is running
+	joins chan struct{}               // one token: there is a new watcher
 }
 
 type variantKey struct{ service, variant string }
@@ -96,7 +98,12 @@ func (s *variantsServer) join(key variantKey) (first *variantUpdate, leave func(
 	defer s.mu.Unlock()
 	if s.feeds == nil {
 		s.feeds = map[variantKey]*variantFeed{}
-		go s.poll()
+		s.joins = make(chan struct{}, 1)
+		go s.poll(s.joins)
+	}
+	select {
+	case s.joins <- struct{}{}:
+	default:
 	}
 	f := cmp.Or(s.feeds[key], &variantFeed{next: &variantUpdate{ready: make(chan struct{})}})
 	s.feeds[key], f.watchers, f.joined = f, f.watchers+1, true
@@ -110,14 +117,15 @@ func (s *variantsServer) join(key variantKey) (first *variantUpdate, leave func(
 }
 
 // poll returns when no watcher is left.
-func (s *variantsServer) poll() {
+func (s *variantsServer) poll(joins <-chan struct{}) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	changes := store.WatchKeys(ctx, s.c.Store, "svc/", func(key string) (string, bool) {
 		service, rest, _ := strings.Cut(strings.TrimPrefix(key, "svc/"), "/")
 		return service, rest == "head" || rest == "rollout" || rest == "variants" || rest == "template" || rest == "crashes"
 	})
-	for ; ; time.Sleep(variantPoll) {
+	pace := cadence.Poller{Interval: variantPoll, Changes: s.c.Store.Watch(ctx, "svc/")}
+	for {
 		services, all := changes.Take()
 		due, watched := s.due(services, all)
 		if !watched {
@@ -126,6 +134,16 @@ func (s *variantsServer) poll() {
 		for key, f := range due {
 			s.refresh(ctx, key, f)
 		}
+		if s.anyAwaitsStop() {
+			pace.Wake()
+		}
+		select {
+		case <-time.After(pace.Polled()):
+			continue
+		case <-pace.Resting():
+		case <-joins:
+		}
+		time.Sleep(pace.Wake())
 	}
 }
 
@@ -139,18 +157,30 @@ func (s *variantsServer) due(changed []string, all bool) (due map[variantKey]*va
 	}
 	due = map[variantKey]*variantFeed{}
 	for key, f := range s.feeds {
-		if _, found := slices.BinarySearch(changed, key.service); found || all || f.joined || f.awaitsStop() {
+		recheck := f.joined || f.awaitsStop() && time.Since(f.read) >= time.Second
+		if _, found := slices.BinarySearch(changed, key.service); found || all || recheck {
 			due[key] = f
 		}
 	}
 	return due, true
 }
 
-// awaitsStop reports whether it is time to read a variant whose stop is blocked. The evidence
+func (s *variantsServer) anyAwaitsStop() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.feeds {
+		if f.awaitsStop() {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitsStop reports whether a variant's stop is blocked, so that it must be polled. The evidence
 // for a stop, such as call statistics, changes without a notification.
 func (f *variantFeed) awaitsStop() bool {
 	state := f.last.GetState()
-	return (state == donav1.VariantStatus_STATE_RETIRED || state == donav1.VariantStatus_STATE_QUARANTINED) && !f.last.Stop && time.Since(f.read) >= time.Second
+	return (state == donav1.VariantStatus_STATE_RETIRED || state == donav1.VariantStatus_STATE_QUARANTINED) && !f.last.Stop
 }
 
 // refresh reads a variant, and wakes its watchers if it has changed or one of them is new.

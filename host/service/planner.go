@@ -43,7 +43,7 @@ func NewPlanner(plane *Plane, compiler Compiler, log hclog.Logger) *Planner {
 func (p *Planner) Run(ctx context.Context) error {
 	planner.Run(ctx, planner.Options{
 		Store: p.plane.store, Source: &planSource{plane: p.plane, changes: p.plane.WatchScopes(ctx), seen: map[string]planStamp{}},
-		Compiler: p.compiler, Retry: p.compiler.Changed(),
+		Compiler: p.compiler, Retry: p.compiler.Changed(), Changes: p.plane.store.Watch(ctx, "svc/"),
 		Kind: "service", Host: p.plane.host, Interval: 100 * time.Millisecond, Logger: p.log,
 	})
 	return nil

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/cadence"
 	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 	"github.com/dodona-project/dodona/sdk/shared/serviceaccount"
 )
@@ -237,7 +238,7 @@ func (r *Rotating) run(ctx context.Context) {
 		if until := time.Until(next); until > 0 {
 			select {
 			case <-ctx.Done():
-			case <-time.After(min(until, pollInterval)):
+			case <-time.After(min(until, cadence.Until(pollInterval))):
 			case <-r.wake:
 				if s.expired() {
 					next = attempted.Add(leastWait)

@@ -27,6 +27,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
+	"github.com/dodona-project/dodona/internal/cadence"
 	"github.com/dodona-project/dodona/sdk/shared/pemkey"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
@@ -89,7 +90,7 @@ func OpenFiles(cert, key, bundle string, o Options) (*Source, error) {
 }
 
 func open(at places, o Options) (*Source, error) {
-	if o.Every == 0 {
+	if o.Every <= 0 {
 		o.Every = defaultEvery
 	}
 	s := &Source{at: at, options: o}
@@ -130,14 +131,12 @@ func (s *Source) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x509
 }
 
 func (s *Source) watch(ctx context.Context) {
-	tick := time.NewTicker(s.options.Every)
-	defer tick.Stop()
 	var said string
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-cadence.Next(s.options.Every):
 		}
 		err := s.look()
 		switch {

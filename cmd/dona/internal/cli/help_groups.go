@@ -42,7 +42,7 @@ var (
 	checkFlags       = helpGroup{"Additional checks", "query prometheus max min provider provider-config advisory analysis-file"}
 	checkTimingFlags = helpGroup{"Check timing and tolerance", "when query-interval query-timeout query-delay initial-delay skip-steps failure-limit"}
 	healthFlags      = helpGroup{"Health check", "health health-host health-interval health-timeout health-failures"}
-	shutdownFlags    = helpGroup{"Shutdown", "drain-timeout stop-signal stop-timeout"}
+	shutdownFlags    = helpGroup{"Shutdown", "drain-timeout last-drain-timeout stop-signal stop-timeout"}
 	endpointFlags    = helpGroup{"Endpoint details", "region zone label capacity id release"}
 	enrollmentFlags  = helpGroup{"Enrollment", "token-file bootstrap"}
 	proxyCheckFlags  = helpGroup{"Proxy checks", "check-url check-body check-user-agent check-target concurrency"}

@@ -37,7 +37,8 @@ const (
 func (p *Plan) planHost(open bool) error {
 	m := p.machine
 	if !m.exists(hostConfig) {
-		p.addCommand("create a host with mTLS in "+hostDir, as(hostUser, "dona-host", "init", hostDir, "--identity-renew-grace", renewGrace)...)
+		p.addCommand("create a host with mTLS in "+hostDir,
+			as(hostUser, "dona-host", "init", hostDir, "--identity-renew-grace", renewGrace, "--plugins-idle-timeout", "1m")...)
 	}
 	changes, err := p.hostChanges(open)
 	if err != nil {

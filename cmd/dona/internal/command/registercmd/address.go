@@ -102,6 +102,9 @@ func (o options) followAddress(target string, guessed bool) func(context.Context
 }
 
 func hasIP(ip string) bool {
+	if ip == "127.0.0.1" { // saves listing the interfaces every second
+		return true
+	}
 	addresses, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(addresses, func(address net.Addr) bool {
 		network, ok := address.(*net.IPNet)

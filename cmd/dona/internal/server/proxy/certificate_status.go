@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/cadence"
 )
 
 const (
@@ -42,7 +43,7 @@ func (s *Server) certificateStatuses() []autotls.Status {
 // reportCertificates sends the problems of certificates to the hosts, which raise alarms.
 func (s *Server) reportCertificates(ctx context.Context) {
 	var reported time.Time
-	for backoff.Sleep(ctx, time.Second) == nil {
+	for backoff.Sleep(ctx, cadence.Until(time.Second)) == nil {
 		if time.Since(reported) < repeatProblems {
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/cadence"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -122,7 +123,7 @@ func (s *Server) siteOf(service string) (*site, error) {
 
 func (s *Server) watchSites(ctx context.Context) {
 	var previous error
-	for backoff.Sleep(ctx, sitesPoll) == nil {
+	for backoff.Sleep(ctx, cadence.Until(sitesPoll)) == nil {
 		err := s.loadSites()
 		isNew := err != nil && (previous == nil || previous.Error() != err.Error())
 		if isNew {

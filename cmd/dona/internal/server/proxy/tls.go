@@ -14,6 +14,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 
+	"github.com/dodona-project/dodona/internal/cadence"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
@@ -61,14 +62,12 @@ func (c *Certificate) reload() (changed bool, err error) {
 }
 
 func (c *Certificate) watch(ctx context.Context, log *slog.Logger) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	var previous error
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-cadence.Next(time.Second):
 		}
 		changed, err := c.reload()
 		if changed {

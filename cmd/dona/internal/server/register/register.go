@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/cadence"
 	"github.com/dodona-project/dodona/internal/childproc"
 	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -178,6 +179,9 @@ func (s *supervisor) monitor(ctx context.Context) (crashed bool, err error) {
 				return false, err
 			}
 			s.reportReady()
+			if lease != "" && s.Ready == nil { // from now on, the poll only logs new leases
+				tick.Reset(cadence.Until(time.Second))
+			}
 		}
 	}
 }

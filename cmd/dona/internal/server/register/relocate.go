@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/cadence"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -20,7 +21,7 @@ func (r *relocation) Error() string { return "the address changed to " + r.endpo
 
 // watchAddress reports the first change of the address.
 func (s *supervisor) watchAddress(ctx context.Context, changes chan<- *relocation) {
-	for s.Relocate != nil && backoff.Sleep(ctx, addressInterval) == nil {
+	for s.Relocate != nil && backoff.Sleep(ctx, cadence.Until(addressInterval)) == nil {
 		if endpoint, health, moved := s.Relocate(ctx); moved {
 			changes <- &relocation{endpoint, health}
 			return
