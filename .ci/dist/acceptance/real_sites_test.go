@@ -163,7 +163,8 @@ func moveServer(t *testing.T, old, next *machine) {
 	if n := strings.Count(backup+blocks[1], "\n") + 1; n > 12 { // with the copy
 		t.Errorf("the move takes %d commands", n)
 	}
-	t.Log(old.sh(t, backup))
+	old.sh(t, blocks[0]) // a routine backup
+	t.Log(old.sh(t, backup+`mv "$backup" backup`))
 	local.run(t, "cp", "-r", old.dir+"/share/backup", next.dir+"/share/")
 	old.sh(t, "ip link set eth0 down")
 	next.sh(t, "useradd --system other") // shifts the user IDs

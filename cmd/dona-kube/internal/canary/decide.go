@@ -93,7 +93,7 @@ func decide(w workload, host answer, now time.Time) plan {
 	if note := w.note(record, stable); note != "" {
 		p.records[noteKey(current)] = note
 	}
-	if isRejected(record) && w.failedSettings() != "" {
+	if isRejected(record) {
 		p.records[failedSettingsKey(current)] = w.failedSettings()
 	}
 	switch record {
@@ -114,8 +114,8 @@ func decide(w workload, host answer, now time.Time) plan {
 	switch {
 	case record == recordHeld && status.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT:
 		p.notices = append(p.notices, w.rolloutWarnings(status.Rollout)...)
-	case event.reason == "CanaryPromoted": // a short rollout can end between two polls
-		p.notices = append(p.notices, w.rolloutWarnings(host.status.Rollout)...)
+	case event.reason == "CanaryPromoted", event.reason == "CanaryRolledBack": // a short rollout can end between two polls
+		p.notices = append(p.notices, w.rolloutWarnings(host.status.GetRollout())...)
 	case isRejected(record) && w.settled():
 		p.notices = append(p.notices, w.unusedSettings(status)...)
 	}

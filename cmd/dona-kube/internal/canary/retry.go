@@ -17,18 +17,15 @@ const restartKey = "kubectl.kubernetes.io/restartedAt"
 // failedSettingsKey is the ConfigMap's key for the settingsHash with which a ReplicaSet was rolled back.
 func failedSettingsKey(r metav1.Object) string { return "settings_" + string(r.GetUID()) }
 
-// settingsHash is empty without the annotation.
 func (w workload) settingsHash() string {
 	settings := strings.TrimSpace(w.Annotations[settingsKey])
-	if settings == "" {
-		return ""
-	}
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(settings)))
 }
 
-// failedSettings returns the settingsHash at the time of the current ReplicaSet's rollback.
+// failedSettings returns the settingsHash at the time of the current ReplicaSet's rollback. If an
+// older controller has recorded none, the settings count as unchanged.
 func (w workload) failedSettings() string {
-	if current := w.replicaSets[0]; isRejected(current.record) {
+	if current := w.replicaSets[0]; isRejected(current.record) && current.failedSettings != "" {
 		return current.failedSettings
 	}
 	return w.settingsHash()

@@ -39,7 +39,9 @@ func newCompressor(w *response) *compressor {
 	class := classOf(h.Get("Content-Type"))
 	if w.status == http.StatusNotModified { // it usually has no media type
 		confirmTag(w.request.Header, h)
-		varyByEncoding(h)
+		if len(h["Vary"]) > 0 { // otherwise it would replace the stored header, which may name more
+			varyByEncoding(h)
+		}
 		delete(h, "Accept-Ranges") // it would replace that of a stored compressed response
 		return nil
 	}

@@ -145,8 +145,8 @@ func checkCompressedHeaders(t *testing.T, c encodingClient) {
 		{"GET /?Repr-Digest=sum", "", untouched, article},
 		{"GET /stream?Trailer=Content-Digest", "", untouched, article},
 
-		{"GET /", `If-None-Match="b", W/"a-dona"`, `304  W/"a-dona" Accept-Encoding`, ""},
-		{"GET /", `If-None-Match="a"`, `304  "a" Accept-Encoding`, ""},
+		{"GET /", `If-None-Match="b", W/"a-dona"`, `304  W/"a-dona" `, ""},
+		{"GET /", `If-None-Match="a"`, `304  "a" `, ""},
 		{"PUT /", `If-Match=W/"a-dona"`, compressed, article},
 		{"PUT /", `If-Match=W/"b-dona"`, `412  "a" Accept-Encoding`, ""},
 		{"GET /", `Range=bytes=5-&If-Range="a"`, `206  "a" Accept-Encoding`, article[5:]},
