@@ -15,7 +15,7 @@ const MaxBake = 30 * 24 * time.Hour
 // CheckBake validates the bake setting.
 func CheckBake(d time.Duration) error {
 	if d < 0 || d > MaxBake || d%time.Second != 0 {
-		return fmt.Errorf("must be whole seconds between 0 and %.0fh, got %s", MaxBake.Hours(), d)
+		return fmt.Errorf("must be whole seconds between 0 and %.0fh", MaxBake.Hours())
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (b Bake) ProvenFault() Fault {
 		}
 	}
 	for _, f := range b.suspects() {
-		if f.concern == Proven && b.turnsConfirm(f) {
+		if b.turnsConfirm(f) {
 			return b.faultOf(f)
 		}
 	}

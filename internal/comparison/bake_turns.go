@@ -20,6 +20,8 @@ const (
 	// After a route has failed on both variants, its next turn waits this long for each earlier one.
 	sharedWait = 10 * time.Minute
 	maxTurns   = 8 // of a route
+	// unprovenTurns confirm a fault that the ledger alone does not prove.
+	unprovenTurns = 3
 )
 
 func (b Bake) turnsOf(route string) *statev1.RouteTurns {
@@ -49,7 +51,7 @@ func (b Bake) addToTurns(call Call, now time.Time) {
 	case t == nil:
 	case call.Canary && !call.Served():
 		afterTurn := t.StartedUnixMs == 0 && now.Add(-call.Latency).UnixMilli() >= t.CountsFromUnixMs
-		t.FailedAgain = t.FailedAgain || afterTurn
+		t.FailedAgain = t.FailedAgain || afterTurn && !b.mayBeBlocked(call)
 	case !namesPage(page, call.Route, call.Sample.GetQuery()):
 	case call.Canary:
 		t.Worked = 0
@@ -62,6 +64,16 @@ func (b Bake) addToTurns(call Call, now time.Time) {
 	case call.Symptom.String() == symptom:
 		b.noteShared(t, now)
 	}
+}
+
+// mayBeBlocked reports whether a route denies only one client, which keeps no cookies. The variant
+// may do that on purpose, as to a spammer.
+func (b Bake) mayBeBlocked(call Call) bool {
+	if call.Code != "403" || call.Sample.GetSource() == 0 {
+		return false
+	}
+	route := classify.Hash(call.Route)
+	return !slices.ContainsFunc(b.Comparison.Ledger.GetSuspects(), func(s *statev1.SuspectRoute) bool { return s.Route == route && len(s.Clients) > 1 })
 }
 
 // noteShared discards the evidence against a route that fails on the fallback too.
@@ -79,6 +91,9 @@ func (b Bake) turnsConfirm(f finding) bool {
 	t, required := b.turnsOf(f.failed.GetRoute()), uint32(1)
 	if f.kind == deadLink || f.symptom != classify.Failure && !isLostRoute(f.failed) {
 		required++
+	}
+	if f.concern != Proven { // as for a site's only user
+		required = unprovenTurns
 	}
 	if t.GetShared() {
 		required += 2

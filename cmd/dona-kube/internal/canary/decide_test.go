@@ -48,7 +48,9 @@ func build(replicaSets string) workload {
 func summarize(p plan) string {
 	var records, writes []string
 	for name, record := range p.records {
-		records = append(records, name+"="+strings.Split(record, ":")[0])
+		if !strings.HasPrefix(name, "settings_") { // the test of RetryRequired covers these
+			records = append(records, name+"="+strings.Split(record, ":")[0])
+		}
 	}
 	slices.Sort(records)
 	for _, pod := range p.open {

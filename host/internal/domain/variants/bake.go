@@ -126,7 +126,8 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 		return nil, err
 	}
 	variant, fallback := b.Settings.GetVariant(), b.Settings.GetFallback()
-	if r.GetId() != b.RolloutId && r.GetSpec().GetStableVariant() != variant {
+	beganIt := r.GetId() == b.RolloutId && rollouts.Promoted(r)
+	if !beganIt && r.GetSpec().GetStableVariant() != variant {
 		return nil, nil
 	}
 	endpoints, err := m.Service.LegalEndpoints(tx, service, fallback)

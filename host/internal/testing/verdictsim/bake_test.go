@@ -106,10 +106,10 @@ func TestBakeProtectsReturningUsers(t *testing.T) {
 		maxFailures   int64
 	}{
 		{4, 500, "/", 6}, {1, 500, "/board", 6}, {4, 500, "/?page_id=7", 6},
-		{4, 500, savePath, 6}, {1, 500, savePath, 6}, {4, 404, savePath, 6}, {1, 400, savePath, 8},
+		{4, 500, savePath, 6}, {1, 500, savePath, 6}, {4, 404, savePath, 6}, {1, 400, savePath, 8}, {1, 403, savePath, 14},
 	} {
 		for name, night := range nights {
-			if c.status == 400 && name != "one release" {
+			if c.maxFailures > 6 && name != "one release" {
 				continue
 			}
 			t.Run(fmt.Sprint(c.users, " users ", c.status, c.path, " ", name), func(t *testing.T) {
@@ -294,4 +294,17 @@ func TestDeadLinksInABake(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBakingVersionMayBlockASpammer(t *testing.T) {
+	var blocked atomic.Int64
+	spammer := team(1, 1, breaks(savePath, http.StatusForbidden, &blocked))
+	spammer.noCookies = true
+	atNight(t, spammer, func(t *testing.T, s *simulation) {
+		s.sendTraffic(20*time.Minute, always)
+		s.expect(0, promoted, "")
+		if n := blocked.Swap(0); n < 30 {
+			t.Errorf("only %d requests were blocked", n)
+		}
+	})
 }

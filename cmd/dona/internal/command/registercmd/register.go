@@ -113,7 +113,7 @@ func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {
 	f.DurationVar(&o.Health.Timeout, "health-timeout", 2*time.Second, "timeout of one health check")
 	f.IntVar(&o.Health.Failures, "health-failures", 3, "consecutive failed checks before the endpoint is withdrawn")
 	f.DurationVar(&o.DrainTimeout, "drain-timeout", 30*time.Second, "how long to wait for clients to finish their calls")
-	f.DurationVar(&o.LastDrainTimeout, "last-drain-timeout", 0, "shorter limit of that wait if no other endpoint can serve (default: none)")
+	f.DurationVar(&o.LastDrainTimeout, "last-drain-timeout", 0, "shorter --drain-timeout if no other endpoint can serve (default: none)")
 	f.StringVar(&o.stopSignal, "stop-signal", "TERM", "signal that stops the command: TERM, INT, QUIT, HUP, USR1, USR2 or WINCH; only TERM on Windows")
 	f.DurationVar(&o.StopTimeout, "stop-timeout", 10*time.Second, "how long the command has to exit after the stop signal before it is killed")
 }

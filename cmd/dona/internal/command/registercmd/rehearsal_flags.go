@@ -2,7 +2,6 @@ package registercmd
 
 import (
 	"errors"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/safepath"
+	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {
@@ -22,8 +22,8 @@ func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {
 }
 
 func (o *options) setBake(value string) error {
-	d, err := time.ParseDuration(value)
-	if err != nil {
+	d, err := units.Duration(value)
+	if err != nil && value != "0" {
 		return errors.New("must be a duration, such as 24h")
 	}
 	if err := comparison.CheckBake(d); err != nil {
