@@ -80,7 +80,8 @@ func (b Bake) suspects() (all []finding) {
 	for _, route := range c.FailedRoutes {
 		f := finding{kind: onlyFailed, failed: route, concern: failedRouteConcern(c, route), symptom: classify.ParseSymptom(route.Symptom), traffic: trafficOf(c, route)}
 		copied := f.symptom == classify.Failure && b.copiesFailures(route)
-		if f.concern != NoConcern && !copied {
+		suspected := f.concern != NoConcern || callsForTurn(f)
+		if suspected && !copied {
 			all = append(all, f)
 		}
 	}

@@ -89,7 +89,7 @@ func (b Bake) noteShared(t *statev1.RouteTurns, now time.Time) {
 // turnsConfirm requires more turns if a user's mistake or an unreliable dependency could explain them.
 func (b Bake) turnsConfirm(f finding) bool {
 	t, required := b.turnsOf(f.failed.GetRoute()), uint32(1)
-	if f.kind == deadLink || f.symptom != classify.Failure && !isLostRoute(f.failed) {
+	if mayBeUserError(f) {
 		required++
 	}
 	if f.concern != Proven { // as for a site's only user
@@ -102,11 +102,24 @@ func (b Bake) turnsConfirm(f finding) bool {
 	return tested && t.FailedAgain && t.Worked >= required
 }
 
-// callsForTurn includes a write that one user keeps getting rejected, which only a turn can decide.
+// callsForTurn includes writes for which the ledger cannot rule out the clients, because a turn can.
 func callsForTurn(f finding) bool {
-	rejectedWrite := isWrite(classify.Method(f.failed.GetRoute())) && ownFailures(f.failed) >= provingFailures
+	own := ownFailures(f.failed)
+	switch {
+	case f.concern >= Likely:
+		return true
+	case !isWrite(classify.Method(f.failed.GetRoute())):
+		return false
+	case !mayBeUserError(f):
+		return own >= doubtFailures
+	}
 	unusual := f.failed.GetCode() == "400" || !mayBeMistakes(f.failed)
-	return f.concern >= Likely || rejectedWrite && unusual
+	return f.concern != NoConcern && own >= provingFailures && unusual
+}
+
+// mayBeUserError reports whether a healthy version gives the same response to an invalid request.
+func mayBeUserError(f finding) bool {
+	return f.kind == deadLink || f.symptom != classify.Failure && !isLostRoute(f.failed)
 }
 
 // StartTurn returns the fault for which the fallback must get the traffic now, if any.
