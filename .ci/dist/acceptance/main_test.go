@@ -131,7 +131,12 @@ func (r runner) run(t *testing.T, args ...string) string {
 // await repeats a command until it succeeds and prints want.
 func (r runner) await(t *testing.T, want string, args ...string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(300 * time.Millisecond) {
+	r.awaitWithin(t, time.Minute, want, args...)
+}
+
+func (r runner) awaitWithin(t *testing.T, limit time.Duration, want string, args ...string) {
+	t.Helper()
+	for deadline := time.Now().Add(limit); ; time.Sleep(300 * time.Millisecond) {
 		out, err := r.try(args...)
 		if err == nil && strings.Contains(out, want) {
 			return

@@ -125,9 +125,10 @@ func (s *realSite) failedStart(t *testing.T) {
 	s.awaitExit(t, s.version)
 }
 
+// awaitExit allows for the two minutes that a stop waits for the old server's proxy after a move.
 func (s *realSite) awaitExit(t *testing.T, version string) {
 	t.Helper()
-	s.server.await(t, "disabled", "sh", "-c", "systemctl is-enabled $0; ! systemctl is-active $0", s.service+"@"+version)
+	s.server.awaitWithin(t, 3*time.Minute, "disabled", "sh", "-c", "systemctl is-enabled $0; ! systemctl is-active $0", s.service+"@"+version)
 }
 
 func (s *realSite) restartWithOpenStream(t *testing.T) {
