@@ -34,8 +34,15 @@ func (b Bake) recorder() Recorder { return Recorder{b.Comparison} }
 
 // Served reports whether a call shows that its page works.
 func (c Call) Served() bool {
-	submittedForm := c.IsWrite() && c.Symptom == classify.Redirect && c.Sample.GetRedirect() == classify.WithinSite
+	submittedForm := c.IsWrite() && c.leadsOn()
 	return !c.Sample.GetForeignAsset() && (submittedForm || columnOf(c.Symptom, false) == colServed)
+}
+
+// leadsOn reports whether a call was redirected to an ordinary page, or to another site such as a
+// payment provider.
+func (c Call) leadsOn() bool {
+	kind := c.Sample.GetRedirect()
+	return c.Symptom == classify.Redirect && (kind == classify.WithinSite || kind == classify.ToOtherSite)
 }
 
 // IsWrite reports whether a call's method changes data.
@@ -44,6 +51,9 @@ func (c Call) IsWrite() bool { return isWrite(classify.Method(c.Route)) }
 // Add records a sampled call to the variant or its fallback.
 func (b Bake) Add(call Call, now time.Time) {
 	r := b.recorder()
+	if call.Served() {
+		call = call.asNormal()
+	}
 	b.addToTurns(call, now)
 	b.countOtherRequest(call)
 	if call.Canary {

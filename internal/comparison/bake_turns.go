@@ -47,23 +47,39 @@ func (b Bake) runningTurn() *statev1.RouteTurns {
 func (b Bake) addToTurns(call Call, now time.Time) {
 	t := b.turnsOf(call.Route)
 	symptom, page, _ := strings.Cut(t.GetDifference(), ":")
+	if t == nil || !namesPage(page, call.Route, call.Sample.GetQuery()) {
+		return
+	}
+	failsAlike := call.Symptom.String() == symptom && call.Code != "429"
 	switch {
-	case t == nil:
-	case call.Canary && !call.Served():
-		afterTurn := t.StartedUnixMs == 0 && now.Add(-call.Latency).UnixMilli() >= t.CountsFromUnixMs
-		t.FailedAgain = t.FailedAgain || afterTurn && !b.mayBeBlocked(call)
-	case !namesPage(page, call.Route, call.Sample.GetQuery()):
-	case call.Canary:
+	case call.Canary && call.Served():
 		t.Worked = 0
+	case call.Canary:
+		afterTurn := t.StartedUnixMs == 0 && now.Add(-call.Latency).UnixMilli() >= t.CountsFromUnixMs
+		if failsAlike && afterTurn && !b.mayBeBlocked(call) {
+			t.FailedAgain = true
+		}
 	case call.Served():
-		if t.StartedUnixMs != 0 && !t.Responded {
+		// Another user's success says nothing about a deleted record or an expired session.
+		sameCase := symptom == classify.Failure.String() || b.hasFailedFor(call)
+		if sameCase && t.StartedUnixMs != 0 && !t.Responded {
 			t.Worked++
 			t.Responded = true
 		}
 	case t.DeadLink && now.UnixMilli()-t.StartedUnixMs < minTurn.Milliseconds(): // its page may be from the variant
-	case call.Symptom.String() == symptom:
+	case failsAlike, call.leadsOn():
 		b.noteShared(t, now)
 	}
+}
+
+// hasFailedFor reports whether a call's route has failed for its client on the variant, or for more
+// clients than the ledger keeps.
+func (b Bake) hasFailedFor(call Call) bool {
+	route := classify.Hash(call.Route)
+	isCaller := func(c *statev1.SuspectRoute_Client) bool { return c.Hash == call.person() }
+	return slices.ContainsFunc(b.Comparison.Ledger.GetSuspects(), func(s *statev1.SuspectRoute) bool {
+		return s.Route == route && (len(s.Clients) == maxSuspectClients || slices.ContainsFunc(s.Clients, isCaller))
+	})
 }
 
 // mayBeBlocked reports whether a route denies only one client, which keeps no cookies. The variant
@@ -76,7 +92,7 @@ func (b Bake) mayBeBlocked(call Call) bool {
 	return !slices.ContainsFunc(b.Comparison.Ledger.GetSuspects(), func(s *statev1.SuspectRoute) bool { return s.Route == route && len(s.Clients) > 1 })
 }
 
-// noteShared discards the evidence against a route that fails on the fallback too.
+// noteShared discards the evidence against a route that the fallback does not serve either.
 func (b Bake) noteShared(t *statev1.RouteTurns, now time.Time) {
 	t.Shared, t.Responded, t.FailedAgain = true, true, false
 	t.Worked = 0
@@ -132,7 +148,9 @@ func (b Bake) StartTurn(now time.Time) Fault {
 		case t == nil && len(b.Turns) < maxSuspects:
 			t = &statev1.RouteTurns{Route: classify.RouteHash(f.failed.GetRoute())}
 			b.Turns = append(b.Turns, t)
-		case !t.GetFailedAgain(), t.Count >= maxTurns:
+		case t == nil, t.Count >= maxTurns:
+			continue
+		case !t.FailedAgain && !isOtherFault(f, t):
 			continue
 		}
 		fault := b.faultOf(f)
@@ -149,6 +167,12 @@ func (b Bake) StartTurn(now time.Time) Fault {
 	return Fault{}
 }
 
+// isOtherFault reports whether a route has failed since its latest turn, in a way that this did not test.
+func isOtherFault(f finding, t *statev1.RouteTurns) bool {
+	tested := classify.Covers([]string{t.Difference}, difference(f.symptom, f.failed.GetRoute()))
+	return !tested && f.failed.GetLastUnixMs() > t.CountsFromUnixMs
+}
+
 // TurnResult explains why the running turn is over. It is empty while the turn must continue.
 func (b Bake) TurnResult(now time.Time) string {
 	t, fallback := b.runningTurn(), b.Settings.GetFallback()
@@ -162,7 +186,7 @@ func (b Bake) TurnResult(now time.Time) string {
 	case t.Responded && t.Worked > 0:
 		return fmt.Sprintf("%s did not fail on %s; checking whether it still fails on %s", page, fallback, b.Settings.GetVariant())
 	case t.Responded:
-		return fmt.Sprintf("%s fails on %s too", page, fallback)
+		return fmt.Sprintf("%s is no better on %s", page, fallback)
 	case !suspected:
 		return page + " has worked, or its difference was accepted"
 	case elapsed > maxTurn:
