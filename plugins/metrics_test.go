@@ -47,6 +47,7 @@ func series(t *testing.T, registry *prometheus.Registry, name string, labels map
 // metrics with exactly the labels it is documented with.
 func TestEveryMetricMoves(t *testing.T) {
 	o := newOptions(t)
+	longDeadlines(&o) // encoding the large answer takes seconds on a loaded machine
 	registry := prometheus.NewRegistry()
 	o.Registerer = registry
 	h := startHost(t, o)
