@@ -120,8 +120,8 @@ func pythonExample(t *testing.T) (plugin, path string) {
 	return filepath.Join(dir, "python-errors"), filepath.Dir(python)
 }
 
+// It is not parallel, because Python must start within the 2 s that --describe gets.
 func TestPythonExample(t *testing.T) {
-	t.Parallel()
 	plugin, path := pythonExample(t)
 	plugintest.Run(t, plugintest.Command(plugin).With(
 		plugintest.Env("PATH", path), plugintest.Config(`{"min_requests":5}`)).With(calls...))
