@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/internal/systest"
 )
 
 func TestReleasedProgramsNeverBroadenLongLists(t *testing.T) {
@@ -30,13 +31,20 @@ func testReleasedProgramsNeverBroadenLongLists(t *testing.T, released version) {
 		}
 	}
 	path := d.Write("ids.txt", ids.String())
+	// On a loaded machine, so large a write can outlast the host's time limit.
+	setList := func(kind, name, match string) {
+		systest.Settle(t, func() error {
+			_, err := d.Run(current.program("dona"), "--timeout", "1m", kind, "set", "checkout", name, "--match", match)
+			return err
+		})
+	}
 
 	// A released SDK skips a flag that has a long list or depends on one, even under "not".
-	d.dona("flag set checkout list --match", "@unit in_file "+path+" -> v2")
+	setList("flag", "list", "@unit in_file "+path+" -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(25)
 	d.dona("flag delete checkout list")
-	d.dona("segment set checkout banned --match", "@unit in_file "+path)
+	setList("segment", "banned", "@unit in_file "+path)
 	d.dona("flag set checkout allowed --match", "not segment(banned) -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(75)
