@@ -146,7 +146,7 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 	case endpoints == 0:
 		protection = "its fallback " + fallback + " is not running, so a fault only raises an alarm"
 	case b.Turn != "":
-		protection = "its fallback " + fallback + " has the traffic for now, to test that route"
+		protection = "its fallback " + fallback + " has the traffic while that route is tested"
 	}
 	return &donav1.BakeStatus{Variant: variant, Fallback: fallback, Unproven: b.Unproven, DeadlineUnix: b.DeadlineMs / 1000, Summary: state + "; " + protection}, err
 }

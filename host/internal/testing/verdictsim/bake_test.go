@@ -78,7 +78,7 @@ func (s *simulation) expectReturn(limit time.Duration, from, reason string) {
 	}
 }
 
-// atNight promotes v2 while the users of a small site are away, and waits beyond the standby time.
+// atNight promotes v2 while a small site has no visitors, and waits beyond the standby time.
 func atNight(t *testing.T, r release, test func(*testing.T, *simulation)) {
 	for seed := range *siteSeeds {
 		c := smallSite(r, seed)
