@@ -38,6 +38,13 @@ func (n *network) dial(ctx context.Context, _ string) (net.Conn, error) {
 	return l.DialContext(ctx)
 }
 
+// dials returns the number of connection attempts so far.
+func (n *network) dials() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dialed
+}
+
 // serve brings a host up and returns how to take it down.
 func (n *network) serve(version uint64) (stop func()) {
 	return n.serveAs(version, func(h *fakeHost) donav1.ControlPlaneServer { return h })
@@ -92,7 +99,7 @@ func TestHostsGoneForTenMinutes(t *testing.T) {
 		stop()
 		synctest.Wait()
 		gone := time.Now()
-		dialed := net.dialed
+		dialed := net.dials()
 		for range 600 {
 			p, err := svc.Pick(t.Context(), dona.Request{Unit: "user-2"})
 			if err != nil || !p.Decision.Stale || p.Decision.Variant != "v2" {
@@ -104,9 +111,7 @@ func TestHostsGoneForTenMinutes(t *testing.T) {
 		if since := svc.Status().StaleSince; since.Sub(gone).Abs() > time.Second {
 			t.Errorf("stale since %v, gone since %v", since, gone)
 		}
-		net.mu.Lock()
-		tries := net.dialed - dialed
-		net.mu.Unlock()
+		tries := net.dials() - dialed
 		if tries < 5 || tries > 400 {
 			t.Errorf("%d connections tried in ten minutes", tries)
 		}

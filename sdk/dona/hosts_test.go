@@ -67,10 +67,7 @@ func (d *deployment) downAll() {
 }
 
 func (d *deployment) dialed(address string) int {
-	n := d.links[address]
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.dialed
+	return d.links[address].dials()
 }
 
 func (d *deployment) watches(address string) []*donav1.WatchConfigRequest {
