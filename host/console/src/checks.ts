@@ -1,4 +1,4 @@
-import type { AnalysisResult } from "./api.gen";
+import type { AnalysisResult, RolloutStatus } from "./api.gen";
 import { decimal, millis, num, percent } from "./format";
 
 const builtIn = new Map([
@@ -9,3 +9,12 @@ const builtIn = new Map([
 
 export const checkName = ({ name = "" }: AnalysisResult) => builtIn.get(name)?.name ?? name.replace(/^built-in /, "");
 export const checkValue = ({ name = "", value }: AnalysisResult) => (builtIn.get(name)?.format ?? decimal)(num(value));
+
+/** The checks of a rollout, without those that have no limit or only apply to steps that it has not reached. */
+export function applicableChecks({ analysis = [], step_started_unix: stepStarted }: RolloutStatus) {
+  return analysis.filter((check) => {
+    const unlimited = check.verdict === "VERDICT_PASS" && check.bound === "no absolute limit";
+    const notReached = !stepStarted && check.detail?.startsWith("not measured yet");
+    return !unlimited && !notReached;
+  });
+}

@@ -335,6 +335,26 @@ step("shows a failed rehearsal and second opinions as text", async () => {
   await page.unroute("**/GetRollout");
 });
 
+step("shows a rollback after the promotion without checks or cards that do not apply", async () => {
+  const json = JSON.parse(await dona("rollout report web --json"));
+  const finding = "POST /cart failed (500) for 5 of 5 requests on v2, and 0 of 4 on v1";
+  Object.assign(json, { comparison: {}, points: [] });
+  Object.assign(json.status, {
+    reason: `after the promotion, ${finding}`,
+    analysis: [
+      { name: "built-in rehearsal", verdict: "VERDICT_PASS", bound: "no worse than stable" },
+      { name: "built-in gate", verdict: "VERDICT_PASS", bound: "no absolute limit" },
+    ],
+  });
+  await page.route("**/GetRollout", (request) => request.fulfill({ json }));
+  await cause().getByRole("heading", { name: finding, exact: true }).waitFor();
+  await sees("v2 was rolled back after its promotion", cause());
+  await sees("before the promotion", card("Checks"));
+  assert.deepEqual(await card("Checks").locator("tbody strong").allTextContents(), ["Rehearsal"]);
+  assert.equal(await card("Comparison").or(card("Error rate")).count(), 0);
+  await page.unroute("**/GetRollout");
+});
+
 step("flips a flag without losing its rules or a concurrent edit", async () => {
   await dona(
     `flag set web banner --type string --define 'html=${markup}' --default plain --match 'country in CH and plan = pro -> html'`,

@@ -30,17 +30,27 @@ function decidingCheck({ analysis = [], reason = "" }: RolloutStatus) {
   return breached.find((check) => reason.startsWith(`${check.name}: `) || reason === check.detail);
 }
 
+const afterPromotion = /^after (the|its) promotion, /;
+
+/** Whether the host rolled the canary back during its bake or standby time. */
+export const failedAfterPromotion = ({ state, reason = "" }: RolloutStatus) =>
+  state === "STATE_ROLLED_BACK" && afterPromotion.test(reason);
+
+function rollbackTime(status: RolloutStatus) {
+  if (failedAfterPromotion(status)) return " after its promotion";
+  return status.step_started_unix ? ` at the ${stepShare(status)} step` : "";
+}
+
 /** Splits the reason of a rollback into its cause and the command that accepts the difference. */
 export function rollbackCause(status: RolloutStatus) {
   const check = decidingCheck(status);
-  const { reason = "" } = status;
+  const reason = (status.reason ?? "").replace(afterPromotion, "");
   const prefix = `${check?.name}: `;
   const text = (reason.startsWith(prefix) ? reason.slice(prefix.length) : reason).replace(/^the /, "The ");
   const advice = /; if that is intended, run: (dona rollout accept [^;]*)/.exec(text);
-  const when = status.step_started_unix ? ` at the ${stepShare(status)} step` : "";
   const because = check ? ` because it failed the ${checkName(check)} check` : "";
   return {
-    summary: `${status.canary_variant} was rolled back${when}${because}`,
+    summary: `${status.canary_variant} was rolled back${rollbackTime(status)}${because}`,
     cause: advice ? text.replace(advice[0], "") : text,
     command: advice?.[1],
   };

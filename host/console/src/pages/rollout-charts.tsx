@@ -1,5 +1,6 @@
 import type { RolloutDetail, RolloutPoint, VariantStats } from "../api.gen";
 import { Chart } from "../components/chart";
+import { isLive } from "../components/rollout-state";
 import { decimal, millis, num, percent } from "../format";
 
 /** Inserts an empty point where recording stopped, so that the lines show a gap. */
@@ -13,6 +14,8 @@ function withGaps(points: RolloutPoint[], intervalMs: number) {
 export function RolloutCharts({ detail }: { detail: RolloutDetail }) {
   const { status = {}, spec = {} } = detail;
   const points = withGaps(detail.points ?? [], 1000 * (detail.interval_seconds ?? 1));
+  const hadRequests = points.some((point) => num(point.stable?.requests) + num(point.canary?.requests) > 0);
+  if (!hadRequests && !isLive(status)) return null;
   const series = (value: (stats: VariantStats) => number | null) => ({
     names: [status.stable_variant, status.canary_variant] as [string?, string?],
     times: points.map((point) => num(point.unix_ms) / 1000),

@@ -86,13 +86,16 @@ export function RolloutComparison({ comparison, status }: { comparison: Comparis
     ...lostSessions(comparison),
     ...[...routes, ...rejected].toSorted((a, b) => rank(b) - rank(a)),
   ];
+  const used = rows.filter((row) => num(row.stable?.requests) + num(row.canary?.requests) > 0);
+  const nothingToShow = used.length === 0 && !accepted;
+  if (nothingToShow && !isLive(status)) return null;
   const scope = isLive(status)
     ? "Sampled requests of all steps so far."
     : "Sampled requests of all steps, including those that were reported after the verdict.";
   return (
     <Card title="Comparison" note={scope}>
       <Table
-        rows={rows.filter((row) => num(row.stable?.requests) + num(row.canary?.requests) > 0)}
+        rows={used}
         id={(row) => row.name ?? row.route}
         empty={<Empty title="Nothing to compare">No caller has reported a request during this rollout.</Empty>}
         columns={[

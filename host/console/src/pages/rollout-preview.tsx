@@ -42,7 +42,7 @@ function PreviewLinks({ preview: { variant, token, site: known = "", older_calle
           onInput={(event) => setAddress(event.currentTarget.value)}
         />
       </label>
-      {/^https?:\/\/[^\s?#@]+$/.test(site) && (
+      {/^https?:\/\/[^\s?#@]+$/.test(site) ? (
         <>
           <Copyable name="Link" value={link} />
           <p>
@@ -55,6 +55,8 @@ function PreviewLinks({ preview: { variant, token, site: known = "", older_calle
             </a>
           </p>
         </>
+      ) : (
+        <p class="note">To get the link, enter the address that your visitors use, with http:// or https://.</p>
       )}
       <Copyable name="Header for tests" value={`Dona-Preview: ${token}`} />
     </div>

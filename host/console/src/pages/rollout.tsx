@@ -1,8 +1,9 @@
 import type { AnalysisResult, AuditEntry, RolloutDetail, RolloutStatus } from "../api.gen";
-import { checkName, checkValue } from "../checks";
+import { applicableChecks, checkName, checkValue } from "../checks";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, type Tone } from "../components/layout";
 import {
   explanation,
+  failedAfterPromotion,
   isLive,
   RolloutBadge,
   schedule,
@@ -28,7 +29,7 @@ function stepProgress(
   lengthMs: number,
 ): { tone: Tone; done: number; text: string } {
   const at = num(status.step_index);
-  const promoted = status.state === "STATE_PROMOTED";
+  const promoted = status.state === "STATE_PROMOTED" || failedAfterPromotion(status);
   if (index < at || (promoted && at === schedule(status).length - 1 && status.step_started_unix))
     return { tone: "good", done: 1, text: "Completed" };
   if (promoted) return { tone: "neutral", done: 0, text: "Skipped" };
@@ -84,12 +85,13 @@ function Verdict({ check: { verdict, advisory } }: { check: AnalysisResult }) {
 
 const decides = (check: AnalysisResult) => Number(check.verdict === "VERDICT_BREACH" && !check.advisory);
 
-function Checks({ checks = [] }: { checks?: AnalysisResult[] }) {
+function Checks({ status }: { status: RolloutStatus }) {
+  const checks = applicableChecks(status);
+  const when = failedAfterPromotion(status) ? " before the promotion" : "";
+  const hasErrorRate = checks.some((check) => check.name === "built-in gate");
+  const scope = hasErrorRate ? " The error rate covers one step, and counts only failures." : "";
   return (
-    <Card
-      title="Checks"
-      note="The last result of each check. The error rate covers one step, and counts only failures."
-    >
+    <Card title="Checks" note={`The last result of each check${when}.${scope}`}>
       <Table
         rows={checks.toSorted((a, b) => decides(b) - decides(a))}
         id={(c) => c.name}
@@ -99,7 +101,9 @@ function Checks({ checks = [] }: { checks?: AnalysisResult[] }) {
             "Check",
             (c) => (
               <>
-                <strong>{c.provider === "built-in" ? capitalize(checkName(c)) : c.name}</strong>{" "}
+                <strong>
+                  {c.provider === "built-in" || c.name?.startsWith("built-in ") ? capitalize(checkName(c)) : c.name}
+                </strong>{" "}
                 <span class="note">{c.provider}</span>
               </>
             ),
@@ -166,7 +170,7 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
       {detail.comparison && <RolloutComparison comparison={detail.comparison} status={status} />}
       {detail.comparison && <SecondOpinions comparison={detail.comparison} />}
       <RolloutCharts detail={detail} />
-      <Checks checks={status.analysis} />
+      <Checks status={status} />
       <Card title="Events">
         <Loaded query={events}>
           {({ entries }) =>
