@@ -70,6 +70,8 @@ func (b *Broker) Register(ctx context.Context, r Registration) (window uint32, e
 	})
 }
 
+// The record at heldKey serializes the claims of an external checker.
+
 func heldIndex(checker string) string { return "check-held/" + checker }
 func heldKey(checker string) string   { return "check-held/" + checker }
 

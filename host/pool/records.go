@@ -26,6 +26,9 @@ const (
 	extractionsIndex = "pool/extractions" // by their time
 )
 
+// Only the versions of the listed and view records count. They change when an upstream
+// gains or loses proxies, and when a worker's snapshot changes.
+
 func proxyKey(id string) string           { return proxyPrefix + id }
 func healthKey(id string) string          { return "pool/health/" + id }
 func listedKey(upstream string) string    { return "pool/listed/" + upstream }

@@ -55,6 +55,9 @@ const (
 	probedIndex   = "probed" // those whose policy has a probe
 )
 
+// Only the versions of the urgent and removed records count: a new one lets a snapshot
+// skip the coalescing window.
+
 func headKey(service string) string            { return "svc/" + service + "/head" }
 func urgentKey(service string) string          { return "svc/" + service + "/urgent" }
 func removedKey(service string) string         { return "svc/" + service + "/removed" }

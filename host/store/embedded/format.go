@@ -8,8 +8,15 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Format is the number of the layout of the data file; docs/reference/formats.md draws
-// it. A program reads the formats up to its own and refuses newer ones.
+// Format is the version of the data file's layout. A program reads the formats up to its
+// own and rejects newer ones. The file is a bbolt database without a free list. Its numbers
+// are big-endian, with these sizes in bytes:
+//
+//	bucket   key                                        value
+//	meta     program, format, head                      programName; Format (4); checksum, head
+//	records  record key                                 checksum (4), version (8), value
+//	indexes  name length (2), name, score (8), member   checksum
+//	logs     name length (2), name, sequence (8)        checksum, payload
 const Format = 1
 
 // Buckets and keys of the file.

@@ -36,7 +36,8 @@ func verify(path string) error {
 	return v.freelist()
 }
 
-// newVerifier checks the meta pages.
+// newVerifier checks the meta pages. Both must be intact, because falling back to the
+// older one would undo an acknowledged commit.
 func newVerifier(f *os.File) (*verifier, error) {
 	info, err := f.Stat()
 	if err != nil {

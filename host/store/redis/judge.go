@@ -7,7 +7,10 @@ import (
 )
 
 // Format is the number of the layout that this program writes, see
-// docs/reference/formats.md.
+// docs/reference/formats.md. A record's value follows its version (8 bytes, big-endian).
+// A log entry has the stream ID <sequence>-0 and its payload in the field p, and the hash
+// heads has each log's newest sequence number. The Lua scripts and the type found
+// describe the fields of the generation record.
 const Format = 1
 
 // jump is what a new master or generation adds to the revision: more than any

@@ -12,6 +12,7 @@ type aliasEntry struct {
 // newAlias builds the table with which one random number draws a slot in
 // proportion to its weight, in constant time. It is nil when all weights are equal:
 // then a column is its own slot, and a draw reads no table.
+// This is the alias method (A. J. Walker, 1977).
 func newAlias(slots []slot) []aliasEntry {
 	if equal(slots) {
 		return nil

@@ -57,6 +57,7 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	t, limit, w := in.Traffic, in.Plan.ErrorLimit(), in.waits()
 	c := Check{Name: unansweredName, Provider: Provider, Bound: fmt.Sprintf("at most %.4g%% more than stable", 100*limit)}
 	hung, stableOverdue := t.CanaryOpen.Waiting(w.hung), t.StableOpen.Waiting(w.overdue)
+	// A few hung calls are proof enough while stable has no overdue call.
 	if hung >= minBad && stableOverdue == 0 && w.abandoned(t.Last10.Canary).Plus(allBad(hung)).Value() > limit {
 		c = c.with(Breach, "%d requests have had no response for %s", hung, w.hung)
 		// A shared outage shows only once stable has had traffic for a while.
