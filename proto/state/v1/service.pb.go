@@ -5,7 +5,7 @@
 // source: state/v1/service.proto
 
 // Records that hosts persist in the store. This is a storage format, not an API;
-// docs/reference/formats.md lists the keys that have no message of their own.
+// keys that have no message of their own are defined in the packages that write them.
 
 package statev1
 
