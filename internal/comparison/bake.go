@@ -2,6 +2,7 @@ package comparison
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -65,6 +66,24 @@ func (b Bake) Add(call Call, now time.Time) {
 		r.excusesRedirect(call)
 		r.addToLedger(call, now)
 	}
+	b.nameSuspect(call)
+}
+
+// nameSuspect counts the visitors of a failing route, until they are enough for a reason to name it.
+func (b Bake) nameSuspect(call Call) {
+	r, hash := b.recorder(), classify.Hash(call.Route)
+	failing := slices.ContainsFunc(r.Ledger.GetSuspects(), func(s *statev1.SuspectRoute) bool { return s.Route == hash })
+	if !failing {
+		return
+	}
+	route := r.route(call)
+	if route == nil || route.Counts.Route == call.Route {
+		return
+	}
+	call.Client = call.person()
+	r.notePopularity(route, call)
+	r.add(route, routeRows, call.asNormal())
+	nameRoute(route, call.Route)
 }
 
 // ForgetSuccesses makes the ledger apply again to the routes that have worked on the variant. It is

@@ -21,6 +21,7 @@ func TestWhatATurnProves(t *testing.T) {
 		ends, proven        bool
 	}{
 		"a fault":                    {500, response{4, 200}, response{1, 500}, true, true},
+		"a route that gets its name": {500, response{4, 200}, response{5, 500}, true, true},
 		"a lost handler":             {404, response{1, 200}, response{1, 404}, true, true},
 		"a broken checkout":          {500, response{4, 303}, response{1, 500}, true, true},
 		"a checkout after an outage": {500, response{4, 303}, response{1, 303}, true, false},
@@ -36,7 +37,7 @@ func TestWhatATurnProves(t *testing.T) {
 				if r.status == 303 {
 					sample.Redirect = classify.ToOtherSite
 				}
-				b.Add(Call{Canary: onVariant, Route: "POST /orders/*", Code: strconv.Itoa(r.status), Symptom: classify.Status(r.status), Sample: sample}, now)
+				b.Add(Call{Canary: onVariant, Count: 1, Route: "POST /orders/*", Code: strconv.Itoa(r.status), Symptom: classify.Status(r.status), Sample: sample}, now)
 			}
 			for n := range uint32(provingFailures) {
 				send(true, response{1 + n%3, c.status})
@@ -54,5 +55,22 @@ func TestWhatATurnProves(t *testing.T) {
 				t.Errorf("the fault is %q", fault.Detail)
 			}
 		})
+	}
+}
+
+func TestBakeNamesOnlyRoutesWithManyVisitors(t *testing.T) {
+	const route = "POST /cart"
+	private := classify.PrivateRoute("POST", classify.Hash(route))
+	for visitors, want := range map[uint32]string{1: private, namedVisitors - 1: private, namedVisitors: route} {
+		b := Bake{&statev1.BakeEvidence{Comparison: NewRecorder(nil).ComparisonState}}
+		now := time.Unix(1e9, 0)
+		for n := range uint32(40) {
+			now = now.Add(20 * time.Second)
+			sample := &donav1.CallSample{Visitor: 1 + n%visitors, WorksOnStable: true}
+			b.Add(Call{Canary: true, Count: 1, Route: route, Code: "500", Symptom: classify.Failure, Sample: sample}, now)
+		}
+		if got := b.FailingRoute(); got != want {
+			t.Errorf("with %d visitors, the failing route is %q, want %q", visitors, got, want)
+		}
 	}
 }

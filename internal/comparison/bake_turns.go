@@ -114,8 +114,16 @@ func (b Bake) turnsConfirm(f finding) bool {
 	if t.GetShared() {
 		required += 2
 	}
-	tested := t.GetDifference() == difference(f.symptom, f.failed.GetRoute())
-	return tested && t.FailedAgain && t.Worked >= required
+	return turnsTested(t, f) && t.FailedAgain && t.Worked >= required
+}
+
+// turnsTested reports whether a route's latest turn was for exactly this finding. The route may have had
+// its private name at that time.
+func turnsTested(t *statev1.RouteTurns, f finding) bool {
+	symptom, page, _ := strings.Cut(t.GetDifference(), ":")
+	_, testedQuery := classify.SplitPage(page)
+	_, query := classify.SplitPage(f.failed.GetRoute())
+	return symptom == f.symptom.String() && testedQuery == query
 }
 
 // callsForTurn includes writes for which the ledger cannot rule out the clients, because a turn can.
@@ -154,7 +162,7 @@ func (b Bake) StartTurn(now time.Time) Fault {
 			continue
 		}
 		fault := b.faultOf(f)
-		if t.Difference != fault.Difference {
+		if !turnsTested(t, f) {
 			t.Worked = 0
 		}
 		t.Count++
