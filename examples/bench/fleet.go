@@ -35,7 +35,7 @@ var (
 	fleetProfile  = flag.String("profile", "", "fleet: write the host's CPU and heap profiles to this directory")
 )
 
-// fleetJobs has one job, and so one section of the page, per part and store.
+// fleetJobs has one job per part and store.
 func fleetJobs() (all []job) {
 	for _, part := range []struct {
 		name, does string
@@ -55,8 +55,8 @@ func fleetJobs() (all []job) {
 
 func fleetJobName(part, store string) string { return fleetGroup + "-" + part + "-" + store }
 
-// runFleet updates the page after each selected job, so that a failure loses only one.
-func runFleet(file string) (err error) {
+// runFleet runs every selected job, even if one fails. The page combines their results, so it is edited by hand.
+func runFleet() (err error) {
 	if !(*fleetScale >= 0.01 && *fleetScale <= 1) || min(*fleetDuration, *fleetSample) < time.Second {
 		return errors.New("-scale must be between 0.01 and 1, and -duration and -sample at least 1s")
 	}
@@ -74,7 +74,7 @@ func runFleet(file string) (err error) {
 		}
 	}
 	for _, name := range names {
-		err = errors.Join(err, run(name, file))
+		err = errors.Join(err, run(name, ""))
 	}
 	return err
 }

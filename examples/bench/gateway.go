@@ -45,8 +45,11 @@ type figures struct{ cpu, rate, p50, p99 float64 }
 
 // loadRows measures three kinds of work.
 func (s *stage) loadRows() (rows []row, text string, err error) {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d concurrent clients, unthrottled:\n\n| work | proxy | operations/s | p50 | p99 |\n|---|---|---|---|---|\n", gatewayClients)
+	header := []string{"Workload", "Dodona"}
+	for _, p := range s.proxies[1:] {
+		header = append(header, p.name)
+	}
+	var lines [][]string
 	for _, work := range []struct{ do, name string }{
 		{"get", "keep-alive request in absolute form, 1 KiB"},
 		{"exchange", "1 KiB round trip in a tunnel"},
@@ -65,15 +68,19 @@ func (s *stage) loadRows() (rows []row, text string, err error) {
 			}
 		}
 		var cpus []float64
+		cells := []string{work.name}
 		for i, p := range s.proxies {
 			cpus = append(cpus, median(all[i][0]))
-			fmt.Fprintf(&b, "| %s | %s | %s | %s ms | %s ms |\n", work.name, p.name, figure(median(all[i][1])), figure(median(all[i][2])), figure(median(all[i][3])))
+			cells = append(cells, fmt.Sprintf("%s, %s ms", figure(median(all[i][1])), figure(median(all[i][3]))))
+			fmt.Printf("%s, %s: p50 %s ms\n", work.name, p.name, figure(median(all[i][2])))
 		}
+		lines = append(lines, cells)
 		for i := 1; i < len(s.proxies); i++ {
 			rows = append(rows, row{work: work.name, ours: cpus[0], peer: cpus[i], unit: "µs CPU", what: s.proxies[i].name})
 		}
 	}
-	return rows, b.String() + "\n", nil
+	text = fmt.Sprintf("Operations per second and p99 with %d concurrent clients, unthrottled:\n\n", gatewayClients)
+	return rows, text + markdownTable(header, lines), nil
 }
 
 // turn has the clients work through a proxy for a while.

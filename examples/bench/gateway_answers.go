@@ -11,6 +11,8 @@ import (
 	"time"
 )
 
+const behavioursTitle = "Protocol behaviour:"
+
 // answerLimit is how long an answer may take; a proxy that waits for more has none.
 const answerLimit = 2 * time.Second
 
@@ -113,7 +115,7 @@ func echoes(word string) func(a *reaction) string {
 // answers says what each proxy does in cases where proxies differ.
 func (s *stage) answers() ([]row, string, error) {
 	var b strings.Builder
-	b.WriteString("Protocol behaviour:\n\n| |")
+	b.WriteString(behavioursTitle + "\n\n| |")
 	for _, p := range s.proxies {
 		b.WriteString(" " + p.name + " |")
 	}

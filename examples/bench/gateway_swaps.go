@@ -75,12 +75,8 @@ func (s *stage) swapRows() (rows []row, text string, err error) {
 	if err != nil {
 		return nil, "", err
 	}
-	const without = "no changes"
-	work := fmt.Sprintf("p99 of requests, %d a second, ", pacedRate)
-	return []row{
-		{work + fmt.Sprintf("%.1f snapshots a second by publications", calls[1]), m[1], m[0], "ms", without, nil},
-		{work + fmt.Sprintf("%.1f snapshots a second by drains", calls[2]), m[2], m[0], "ms", without, nil},
-	}, "", nil
+	const format = "At %d requests a second, the p99 is %s ms. It is %s ms while publications cause %.1f snapshots a second, and %s ms while drains cause %.1f.\n\n"
+	return nil, fmt.Sprintf(format, pacedRate, figure(m[0]), figure(m[1]), calls[1], figure(m[2]), calls[2]), nil
 }
 
 // changing is the p99 of requests in milliseconds while something is changed ten times a

@@ -1,10 +1,10 @@
-// Command bench compares Dodona with its peers and writes the tables of docs/contributing/benchmarks.md.
-// Both sides of a ratio alternate within one run, with the same payloads. It is a separate
-// module, so that the peers do not become dependencies of the product.
+// Command bench compares Dodona with its peers, prints the results and writes an excerpt to
+// docs/contributing/benchmarks.md. Both sides of a ratio alternate within one run, with the same
+// payloads. It is a separate module, so that the peers do not become dependencies of the product.
 //
 // make bench runs the standard jobs, and make bench JOB=flag runs one and updates its section.
 // The gateway job (make bench-gateway) and the fleet jobs (make bench JOB=fleet) need more
-// programs and run only when named. go run . -h lists the options.
+// programs and run only when named. The fleet jobs only print. go run . -h lists the options.
 package main
 
 import (
@@ -44,6 +44,11 @@ func (r row) ratio() float64 {
 		return r.pairs.middle
 	}
 	return r.ours / r.peer
+}
+
+// sameFigure reports whether two rows compare one measurement with different peers.
+func (r row) sameFigure(other row) bool {
+	return r.work == other.work && r.ours == other.ours && r.unit == other.unit
 }
 
 // job is one measurement; its name is what JOB takes.
@@ -104,7 +109,7 @@ func main() {
 
 func run(name, file string) error {
 	if name == fleetGroup {
-		return runFleet(file)
+		return runFleet()
 	}
 	made := map[string]string{}
 	names := []string{fleetGroup}
@@ -119,20 +124,20 @@ func run(name, file string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", j.name, err)
 		}
-		text := table(j, rows, more, name != "")
-		fmt.Println(text + fmt.Sprintf("(%.0f s)\n", time.Since(begin).Seconds()))
-		made[j.name] = text
+		title := heading(j, name != "")
+		fmt.Printf("%s%s%s\n(%.0f s)\n\n", title, table(rows), more, time.Since(begin).Seconds())
+		made[j.name] = title + excerpts[j.name].render(rows, more)
 	}
 	if len(made) == 0 {
 		return fmt.Errorf("there is no job %q: known are %s", name, strings.Join(names, ", "))
 	}
-	if file == "" {
+	if file == "" || strings.HasPrefix(name, fleetGroup) {
 		return nil
 	}
 	return write(file, made, name == "")
 }
 
-func table(j job, rows []row, more string, named bool) string {
+func heading(j job, named bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "### %s: %s\n\n", j.name, j.does)
 	if strings.HasPrefix(j.name, fleetGroup) {
@@ -142,13 +147,17 @@ func table(j job, rows []row, more string, named bool) string {
 	} else if named {
 		b.WriteString(madeBy("make bench JOB=" + j.name))
 	}
+	return b.String()
+}
+
+func table(rows []row) string {
 	if len(rows) == 0 {
-		return b.String() + more + "\n"
+		return ""
 	}
-	b.WriteString("| Workload | Dodona | Baseline | Compared with | Ratio |\n|---|---|---|---|---|\n")
+	var lines [][]string
 	for i, r := range rows {
 		work, ours := r.work, strings.TrimSpace(figure(r.ours)+" "+r.unit)
-		if i > 0 && rows[i-1].work == r.work && rows[i-1].ours == r.ours {
+		if i > 0 && r.sameFigure(rows[i-1]) {
 			work, ours = "", "" // another baseline for the figure above
 		}
 		peer, ratio := "", ""
@@ -158,12 +167,9 @@ func table(j job, rows []row, more string, named bool) string {
 				ratio += fmt.Sprintf(" (%.2f to %.2f)", r.pairs.least, r.pairs.most)
 			}
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", work, ours, peer, r.what, ratio)
+		lines = append(lines, []string{work, ours, peer, r.what, ratio})
 	}
-	if b.WriteString("\n"); more != "" {
-		b.WriteString(more + "\n")
-	}
-	return b.String()
+	return markdownTable([]string{"Workload", "Dodona", "Baseline", "Compared with", "Ratio"}, lines)
 }
 
 func figure(v float64) string {
@@ -181,8 +187,8 @@ const (
 	endMark   = "<!-- end of figures -->"
 )
 
-// write replaces the figures of the jobs that ran, and nothing else of the page. Every
-// date before the first job is of a run of all.
+// write replaces the figures of the jobs that ran, and nothing else of the page. A run of all
+// standard jobs sets the page's machine, and their sections name only another one.
 func write(file string, made map[string]string, all bool) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -202,19 +208,26 @@ func write(file string, made map[string]string, all bool) error {
 		}
 	}
 	if all {
-		head = "\n" + madeBy("make bench")
+		head = "\nUnless noted, measured on " + machine() + ".\n\n"
 	}
 	var b strings.Builder
 	for _, j := range jobs {
-		b.WriteString(made[j.name])
+		section := made[j.name]
+		if strings.Contains(head, machine()) {
+			section = strings.Replace(section, madeBy("make bench JOB="+j.name), "", 1)
+		}
+		b.WriteString(section)
 	}
 	return os.WriteFile(file, []byte(before+beginMark+head+b.String()+endMark+after), 0o644)
 }
 
 // madeBy says what made figures, when and where.
 func madeBy(command string) string {
-	return fmt.Sprintf("Measured with `%s` on %s: %s, %d cores, %s, %s.\n\n",
-		command, time.Now().UTC().Format("2006-01-02"), cpuName(), runtime.NumCPU(), kernel(), runtime.Version())
+	return fmt.Sprintf("Measured with `%s` on %s: %s.\n\n", command, time.Now().UTC().Format("2006-01-02"), machine())
+}
+
+func machine() string {
+	return fmt.Sprintf("%s, %d cores, %s, %s", cpuName(), runtime.NumCPU(), kernel(), runtime.Version())
 }
 
 func cpuName() string {
