@@ -26,17 +26,17 @@ func demoCommand(a *cliapp.App) *cobra.Command {
 	var withUI bool
 	cmd := &cobra.Command{
 		Use:     "demo",
-		Short:   "Show canaries, faults and recovery with real processes, in under a minute",
+		Short:   "Release two broken versions of a website and a good one, in about a minute",
 		Example: "  dona demo --ui",
-		Long: `A good canary is promoted even though its analysis plugin is killed, one that returns 404s
-is rolled back, and requests continue while the host is killed and restarted. Each outcome
-is checked; on failure the command prints the reasons and exits with 1. It runs on Linux
-and macOS, needs no configuration, uses free ports on 127.0.0.1 and cleans up afterwards.
+		Long: `The rehearsal stops a version that lacks its script, visitors stop one that cannot save,
+and a good one is promoted. Requests continue while a plugin and the host are killed. Each
+outcome is checked; on failure the command prints the reasons and exits with 1. It runs on
+Linux and macOS, uses free ports on 127.0.0.1 and cleans up afterwards.
 With --json, progress goes to stderr and the results to stdout.
 
 The demo does not pass DONA_* variables on. After a failure, it keeps its directory under
 $TMPDIR, with the logs. With --ui, it ends with a rollout that waits for your approval.
-Ctrl-C stops all its processes. On macOS, kill -9 leaves its host running.`,
+Ctrl-C stops all its processes. On macOS, kill -9 leaves them running.`,
 		Args: cliapp.Args(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if withUI && a.JSON {
@@ -55,7 +55,10 @@ Ctrl-C stops all its processes. On macOS, kill -9 leaves its host running.`,
 			if info, err := os.Stat(host); err != nil || info.IsDir() {
 				return cliapp.Configf("demo: dona-host not found at %s; run \"make build\" or set --dona-host", host)
 			}
-			report, err := demo.Run(cmd.Context(), demo.Options{Host: host, Self: self, Screen: a.ProgressScreen(), Environ: os.Environ(), UI: withUI})
+			report, err := demo.Run(cmd.Context(), demo.Options{
+				Host: host, Self: self, Command: os.Args[0],
+				Screen: a.ProgressScreen(), Environ: os.Environ(), UI: withUI,
+			})
 			switch {
 			case cmd.Context().Err() != nil:
 				return err
@@ -82,6 +85,7 @@ Ctrl-C stops all its processes. On macOS, kill -9 leaves its host running.`,
 // serviceCommand is the hidden command that the demo starts as its service processes.
 func serviceCommand(a *cliapp.App) *cobra.Command {
 	v := demo.Variant{Endpoints: 2, Latency: 5 * time.Millisecond}
+	var site demo.Website
 	cmd := &cobra.Command{
 		Use:    "demo-service",
 		Short:  "Serve one variant of the demo service until stdin is closed",
@@ -89,6 +93,16 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 		Hidden: true,
 		Args:   cliapp.Args(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if site.Address != "" {
+				site.Variant = v.Name
+				if err := site.Serve(cmd.Context()); err != nil {
+					return cliapp.Failf("DEMO", "%v", err)
+				}
+				return nil
+			}
+			if site.Without != "" {
+				return cliapp.Usagef("--without requires --website")
+			}
 			target, err := a.HostAddress()
 			if err != nil {
 				return err
@@ -121,5 +135,7 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 	fl.DurationVar(&v.Latency, "latency", v.Latency, "approximate response latency")
 	fl.IntVar(&v.ErrorPercent, "error-percent", 0, "percentage of responses with status 500")
 	fl.IntVar(&v.NotFoundPercent, "not-found-percent", 0, "percentage of the other responses with status 404")
+	fl.StringVar(&site.Address, "website", "", "instead, serve the demo's website on this address until interrupted, without registering it")
+	fl.StringVar(&site.Without, "without", "", "path for which the website returns 404, such as /app.js or /cart")
 	return cmd
 }

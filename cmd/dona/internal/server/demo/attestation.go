@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
@@ -27,7 +26,6 @@ type attested struct {
 // attestation fetches the signed reports of all of the above, verifies them with
 // the key that the host wrote at its first start, changes a byte and verifies again.
 func (s *stage) attestation(ctx context.Context) error {
-	s.story.chapter("5. A signed audit report")
 	text, err := os.ReadFile(filepath.Join(s.dir, "data", "attestation.pem"))
 	if err != nil {
 		return fmt.Errorf("attestation: %w", err)
@@ -43,11 +41,10 @@ func (s *stage) attestation(ctx context.Context) error {
 	}
 	o := attest.Options{Key: key, Service: &name, Nonce: &nonce}
 	f := &attested{told: map[string]bool{}}
-	s.facts.attested = f
 	result, err := attest.Verify(pages, o)
 	if err != nil {
 		f.err = err
-		return fmt.Errorf("attestation verification failed: %w", err)
+		return errors.New(proven(f).Text)
 	}
 	f.entries = result.Entries
 	r, err := attest.Parse(pages[0].Report)
@@ -61,7 +58,6 @@ func (s *stage) attestation(ctx context.Context) error {
 		}
 		f.told[e.Kind] = true
 	}
-	s.story.tell("the signed report has entries %d to %d; signature, order and hashes verified offline", result.FirstSeq, result.LastSeq)
 
 	// A forger of the entry in the middle: one byte, as small as a lie can be.
 	at := len(r.Entries) / 2
@@ -73,15 +69,13 @@ func (s *stage) attestation(ctx context.Context) error {
 	var fault *attest.Fault
 	if errors.As(f.foundErr, &fault) {
 		f.found = fault.Seq
-		s.story.tell("changed one byte of entry %d: verification fails at entry %d", f.changed, f.found)
 	}
+	s.story.check(proven(f))
 	return nil
 }
 
 // reports asks for all there is.
 func (s *stage) reports(ctx context.Context, nonce string) (pages []attest.Page, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
-	defer cancel()
 	request := &donav1.AttestationRequest{Service: service, Nonce: nonce}
 	for {
 		reply, err := s.control.GetAttestation(ctx, request)
@@ -121,6 +115,6 @@ func proven(f *attested) Claim {
 	case f.found != f.changed:
 		return Claim{false, fmt.Sprintf("a byte of entry %d was changed, but verification reported entry %d: %v", f.changed, f.found, f.foundErr)}
 	}
-	return Claim{true, fmt.Sprintf("the signed attestation verifies offline (%d entries, including the promotion and the rollback); a changed byte was detected in entry %d",
+	return Claim{true, fmt.Sprintf("the signed attestation verifies offline (%d entries); a changed byte was detected in entry %d",
 		f.entries, f.changed)}
 }

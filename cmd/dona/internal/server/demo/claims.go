@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -17,32 +19,7 @@ type Claim struct {
 	Text string `json:"text"`
 }
 
-// claims judges what was observed. Acts that were not reached have no claim; why
-// they were not is the error of the play.
-func (s *stage) claims() []Claim {
-	var out []Claim
-	f := &s.facts
-	if f.good != "" && f.killed != 0 {
-		seen := s.seen.of(f.good)
-		out = append(out, promoted(seen), held(seen, f))
-	}
-	if f.after != nil {
-		out = append(out, survived(f))
-	}
-	if f.bad != "" {
-		reply, _ := s.seen.newest()
-		out = append(out, rolledBack(s.seen.of(f.bad), reply, f))
-	}
-	if f.attested != nil {
-		out = append(out, proven(f.attested))
-	}
-	if s.traffic != nil {
-		out = append(out, s.requests()...)
-	}
-	return out
-}
-
-// promoted wants v2 to have been seen at every step, then PROMOTED with all the
+// promoted wants the repaired version to have been seen at every step, then PROMOTED with all the
 // traffic.
 func promoted(seen []sighting) Claim {
 	ok := true
@@ -55,9 +32,9 @@ func promoted(seen []sighting) Claim {
 	last := lastOf(seen)
 	ok = ok && last.state == donav1.RolloutStatus_STATE_PROMOTED && last.canary == 100
 	if !ok {
-		return Claim{false, fmt.Sprintf("the good canary v2 is not PROMOTED through %s: %s", percents(), course(seen))}
+		return Claim{false, fmt.Sprintf("%s is not PROMOTED through %s: %s", repaired, percents(), course(seen))}
 	}
-	return Claim{true, fmt.Sprintf("the good canary v2 was PROMOTED through %s", percents())}
+	return Claim{true, fmt.Sprintf("%s was PROMOTED through %s", repaired, percents())}
 }
 
 // held wants HOLDING after the plugin was killed, with the weights as they were,
@@ -77,8 +54,8 @@ func held(seen []sighting, f *facts) Claim {
 		case f.reborn == 0 || f.reborn == f.killed:
 			return Claim{false, fmt.Sprintf("the analysis plugin did not restart: killed pid %d, current pid %d", f.killed, f.reborn)}
 		}
-		return Claim{true, fmt.Sprintf("HOLDING at %d %% for %s while the analysis plugin was down (kill -9 %d); resumed automatically with pid %d",
-			s.percent, render.Seconds(rest[next].at.Sub(s.at)), f.killed, f.reborn)}
+		return Claim{true, fmt.Sprintf("the rollout was HOLDING at %d%% for %s, until the host had restarted the plugin",
+			s.percent, render.Seconds(rest[next].at.Sub(s.at)))}
 	}
 	return Claim{false, "no HOLDING was seen after the analysis plugin was killed: " + course(seen)}
 }
@@ -101,52 +78,65 @@ func survived(f *facts) Claim {
 	case f.after.GetRollout().GetId() != f.before.GetRollout().GetId() || f.after.GetRollout().GetState() != f.before.GetRollout().GetState():
 		return Claim{false, "the host lost the rollout when it was killed"}
 	}
-	return Claim{true, fmt.Sprintf("the host was down (kill -9) for %s, and %d requests were served in the first %s; it restarted with the same weights, quarantine and rollout",
-		render.Seconds(f.backAfter), f.alone, render.Seconds(f.aloneFor))}
+	return Claim{true, fmt.Sprintf("the proxy served %d requests without the host, which then restarted with the same state", f.alone)}
 }
 
-// rolledBack wants ROLLED_BACK, the quarantine, no weight, and no request to v3
-// since the client applied it.
-func rolledBack(seen []sighting, reply *donav1.StatusReply, f *facts) Claim {
-	last := lastOf(seen)
-	v3, since := f.end.variants["v3"], f.end.requests-f.sinceRollback
+// rolledBack returns an error unless the canary is rolled back, quarantined and without weight,
+// for a reason that names the fault.
+func rolledBack(reply *donav1.StatusReply, fault string) error {
+	st := reply.GetRollout()
+	variant := st.GetCanaryVariant()
 	switch {
-	case last.state != donav1.RolloutStatus_STATE_ROLLED_BACK:
-		return Claim{false, "the bad canary v3 is not ROLLED_BACK: " + course(seen)}
-	case last.canary != 0:
-		return Claim{false, fmt.Sprintf("the bad canary v3 still has %d %% after it was ROLLED_BACK", last.canary)}
-	case !slices.Contains(reply.GetConfig().GetQuarantinedVariants(), "v3"):
-		return Claim{false, "the bad canary v3 is ROLLED_BACK and not quarantined"}
-	case f.ended && (since <= 0 || v3.last.After(f.rolledBack)):
-		return Claim{false, fmt.Sprintf("requests since the rollback: %d; v3 received its last request %s after the rollback", since, v3.last.Sub(f.rolledBack))}
+	case st.GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK:
+		return fmt.Errorf("%s is %s, not ROLLED_BACK", variant, render.State(st.GetState()))
+	case canaryWeight(reply) != 0:
+		return fmt.Errorf("%s still has %d%% after it was ROLLED_BACK", variant, canaryWeight(reply))
+	case !slices.Contains(reply.GetConfig().GetQuarantinedVariants(), variant):
+		return fmt.Errorf("%s is ROLLED_BACK and not quarantined", variant)
+	case !strings.Contains(st.GetReason(), fault):
+		return fmt.Errorf("%s was ROLLED_BACK for another reason than %s", variant, fault)
 	}
-	return Claim{true, fmt.Sprintf("the bad canary v3 was ROLLED_BACK at %d %% after %d requests (%d returned 404) and quarantined; %d requests since, none to v3",
-		steps[last.step], v3.requests, v3.errors, since)}
+	return nil
 }
 
-// requests counts what the client saw.
-func (s *stage) requests() []Claim {
-	t := s.traffic.totals()
-	bad := 0
-	for name, v := range t.variants {
-		if name != "v3" {
-			bad += v.errors
-		}
+// stoppedByRehearsal requires that visitors arrived during the rehearsal, and none reached the version.
+func stoppedByRehearsal(reply *donav1.StatusReply, before, after totals) Claim {
+	if err := rolledBack(reply, scriptPath); err != nil {
+		return Claim{false, err.Error()}
 	}
-	var served []string
-	for _, name := range []string{"v1", "v2", "v3"} {
-		served = append(served, fmt.Sprintf("%s %d", name, t.variants[name].requests))
+	visitors, reached := after.visitors-before.visitors, after.variants[brokenPage].requests
+	switch {
+	case !strings.Contains(reply.GetRollout().GetReason(), rehearsal.CheckName):
+		return Claim{false, brokenPage + " was not stopped by the rehearsal"}
+	case visitors == 0 || reached > 0:
+		return Claim{false, fmt.Sprintf("%d visitors arrived during the rehearsal, and %s got %d of their requests", visitors, brokenPage, reached)}
 	}
-	text := fmt.Sprintf("failed requests: %d of %d (%s; excluding %d with status 404 from the bad variant)",
-		t.failed, t.requests, strings.Join(served, ", "), t.variants["v3"].errors)
-	if t.failed > 0 {
-		text += ": " + strings.Join(t.failures, "; ")
+	return Claim{true, fmt.Sprintf("%s was ROLLED_BACK; none of the %d visitors in that time reached it", brokenPage, visitors)}
+}
+
+// stoppedByVisitors requires that visitors saw the fault for which the version was rolled back.
+func stoppedByVisitors(reply *donav1.StatusReply, before, after totals) Claim {
+	if err := rolledBack(reply, "404"); err != nil {
+		return Claim{false, err.Error()}
 	}
-	out := []Claim{{t.failed == 0 && t.requests > 0, text}}
-	if bad > 0 {
-		out = append(out, Claim{false, fmt.Sprintf("the good variants returned an error for %d requests", bad)})
+	return Claim{after.lostSaves > 0, fmt.Sprintf("%s was ROLLED_BACK; saving returned 404 for %d of the %d visitors in that time",
+		brokenSave, after.lostSaves, after.visitors-before.visitors)}
+}
+
+// served requires that only the broken save failed, and that the visitors followed each verdict.
+func served(t totals, rollbackApplied time.Time) Claim {
+	text := fmt.Sprintf("failed requests: %d of %d in the whole demo, apart from the %d saves on %s", t.failed, t.requests, t.lostSaves, brokenSave)
+	switch {
+	case t.failed > 0:
+		return Claim{false, text + "; the first: " + t.firstFailure}
+	case t.variants[brokenPage].requests > 0:
+		return Claim{false, "a visitor reached " + brokenPage + " after its rollback"}
+	case t.variants[brokenSave].lastVisit.After(rollbackApplied):
+		return Claim{false, "a visitor reached " + brokenSave + " after its rollback"}
+	case !t.variants[repaired].lastVisit.After(t.variants[original].lastVisit):
+		return Claim{false, "the latest visitor did not reach " + repaired}
 	}
-	return out
+	return Claim{true, text}
 }
 
 func lastOf(seen []sighting) sighting {
@@ -160,7 +150,7 @@ func lastOf(seen []sighting) sighting {
 func course(seen []sighting) string {
 	var parts []string
 	for _, s := range seen {
-		parts = append(parts, fmt.Sprintf("%s at %d %%", render.State(s.state), s.percent))
+		parts = append(parts, fmt.Sprintf("%s at %d%%", render.State(s.state), s.percent))
 	}
 	if len(parts) == 0 {
 		return "no rollout state was observed"

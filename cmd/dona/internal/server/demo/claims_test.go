@@ -2,6 +2,7 @@ package demo
 
 import (
 	"errors"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -34,7 +35,7 @@ func want(t *testing.T, c Claim, ok bool, text string) {
 
 func TestPromoted(t *testing.T) {
 	all := []sighting{at(0, progressing, 0, 10), at(4, progressing, 1, 50), at(8, progressing, 2, 100), at(12, promotedSt, 2, 100)}
-	want(t, promoted(all), true, "PROMOTED through 10 %, 50 %, 100 %")
+	want(t, promoted(all), true, "PROMOTED through 10%, 50%, 100%")
 	want(t, promoted(nil), false, "no rollout state was observed")
 	want(t, promoted(all[:3]), false, "not PROMOTED")
 	want(t, promoted([]sighting{all[0], all[2], all[3]}), false, "not PROMOTED")
@@ -50,7 +51,7 @@ func TestHeld(t *testing.T) {
 	f := &facts{killed: 11, reborn: 12, killedAt: origin.Add(5 * time.Second)}
 	before := at(4, progressing, 1, 50)
 	hold, on := at(8, holding, 1, 50), at(13, progressing, 1, 50)
-	want(t, held([]sighting{before, hold, on}, f), true, "HOLDING at 50 % for 5.0 s")
+	want(t, held([]sighting{before, hold, on}, f), true, "HOLDING at 50% for 5.0 s")
 	want(t, held([]sighting{before, on}, f), false, "no HOLDING")
 	want(t, held([]sighting{before, hold}, f), false, "stayed HOLDING")
 	want(t, held([]sighting{before, at(3, holding, 1, 50), on}, f), false, "no HOLDING")
@@ -106,35 +107,69 @@ func TestSurvived(t *testing.T) {
 	}
 }
 
-func TestRolledBack(t *testing.T) {
-	end := at(3, rolledBckSt, 0, 0)
-	reply := &donav1.StatusReply{Config: &donav1.ConfigSnapshot{QuarantinedVariants: []string{"v3"}}}
-	good := facts{
-		ended: true, rolledBack: origin.Add(4 * time.Second), sinceRollback: 100,
-		end: totals{requests: 600, variants: map[string]tally{"v3": {requests: 10, errors: 3, last: origin.Add(2 * time.Second)}}},
+func rollbackOf(variant, reason string) *donav1.StatusReply {
+	return &donav1.StatusReply{
+		Config:  &donav1.ConfigSnapshot{QuarantinedVariants: []string{variant}},
+		Rollout: &donav1.RolloutStatus{CanaryVariant: variant, State: rolledBckSt, Reason: reason},
 	}
-	want(t, rolledBack([]sighting{end}, reply, &good), true, "after 10 requests (3 returned 404) and quarantined; 500 requests since, none to v3")
-	want(t, rolledBack([]sighting{at(3, promotedSt, 2, 100)}, reply, &good), false, "not ROLLED_BACK")
-	heavy := end
-	heavy.canary = 10
-	want(t, rolledBack([]sighting{heavy}, reply, &good), false, "still has 10 %")
-	want(t, rolledBack([]sighting{end}, &donav1.StatusReply{}, &good), false, "not quarantined")
-	late := good
-	late.rolledBack = origin.Add(time.Second)
-	want(t, rolledBack([]sighting{end}, reply, &late), false, "after the rollback")
-	none := good
-	none.sinceRollback = 600
-	want(t, rolledBack([]sighting{end}, reply, &none), false, "requests since the rollback: 0")
 }
 
-func TestFailedRequestsAreCounted(t *testing.T) {
-	s := &stage{traffic: &traffic{variants: map[string]*tally{}}}
-	want(t, s.requests()[0], false, "failed requests: 0 of 0")
-	s.traffic.count("v1", true, origin, time.Millisecond)
-	s.traffic.count("v3", false, origin, time.Millisecond)
-	want(t, s.requests()[0], true, "failed requests: 0 of 2 (v1 1, v2 0, v3 1; excluding 1 with status 404")
-	s.traffic.count("v2", false, origin, time.Millisecond)
-	want(t, s.requests()[1], false, "good variants returned an error for 1")
-	s.traffic.fail("v1-a: connection refused")
-	want(t, s.requests()[0], false, "failed requests: 1 of 4")
+// visited returns the counts of one visit to each website, in order.
+func visited(t *testing.T, sites ...Website) totals {
+	visitors := newTraffic("")
+	for _, site := range sites {
+		server := httptest.NewServer(site)
+		visitors.url = server.URL
+		visitors.visit(t.Context())
+		visitors.transport.CloseIdleConnections()
+		server.Close()
+	}
+	return visitors.totals()
+}
+
+var (
+	v1 = Website{Variant: original}
+	v2 = Website{Variant: brokenPage, Without: scriptPath}
+	v3 = Website{Variant: brokenSave, Without: savePath}
+	v4 = Website{Variant: repaired}
+)
+
+func TestStoppedByRehearsal(t *testing.T) {
+	const reason = "built-in rehearsal: GET / on v2 loads /app.js, which returns 404"
+	reply, spared := rollbackOf("v2", reason), visited(t, v1, v1)
+	want(t, stoppedByRehearsal(reply, totals{}, spared), true, "none of the 2 visitors")
+	want(t, stoppedByRehearsal(reply, spared, spared), false, "0 visitors arrived")
+	want(t, stoppedByRehearsal(reply, totals{}, visited(t, v1, v2)), false, "v2 got 3 of their requests")
+	for text, change := range map[string]func(*donav1.StatusReply){
+		"not ROLLED_BACK": func(r *donav1.StatusReply) { r.Rollout.State = promotedSt },
+		"still has 10%":   func(r *donav1.StatusReply) { r.Config.Weights = []*donav1.VariantWeight{{Variant: "v2", Weight: 10}} },
+		"not quarantined": func(r *donav1.StatusReply) { r.Config.QuarantinedVariants = nil },
+		"another reason":  func(r *donav1.StatusReply) { r.Rollout.Reason = "v2 crashed" },
+		"not stopped by":  func(r *donav1.StatusReply) { r.Rollout.Reason = "GET /app.js returned 404" },
+	} {
+		changed := rollbackOf("v2", reason)
+		change(changed)
+		want(t, stoppedByRehearsal(changed, totals{}, spared), false, text)
+	}
+}
+
+func TestStoppedByVisitors(t *testing.T) {
+	reply := rollbackOf("v3", "POST /cart returned 404")
+	want(t, stoppedByVisitors(reply, totals{}, visited(t, v1, v3)), true, "404 for 1 of the 2 visitors")
+	want(t, stoppedByVisitors(reply, totals{}, visited(t, v1, v1)), false, "404 for 0 of the 2 visitors")
+	want(t, stoppedByVisitors(rollbackOf("v3", "v3 crashed"), totals{}, visited(t, v3)), false, "another reason")
+}
+
+func TestServed(t *testing.T) {
+	later := time.Now().Add(time.Hour)
+	want(t, served(visited(t, v1, v3, v4), later), true, "failed requests: 0 of 9 in the whole demo, apart from the 1 saves")
+	want(t, served(visited(t, v3, v4), origin), false, "reached v3 after its rollback")
+	want(t, served(visited(t, Website{Variant: brokenPage}, v4), later), false, "reached v2 after its rollback")
+	want(t, served(visited(t, v4, v1), later), false, "did not reach v4")
+	want(t, served(totals{}, later), false, "did not reach v4")
+	want(t, served(visited(t, Website{Variant: repaired, Without: savePath}), later), false, "/cart returned 404")
+	want(t, served(visited(t, Website{Variant: brokenSave, Without: scriptPath}, v4), later), false, "failed requests: 1 of 6")
+	refused := newTraffic("")
+	refused.count(origin, "/", outcome{err: errors.New("connection refused")})
+	want(t, served(refused.totals(), later), false, "connection refused")
 }

@@ -1,10 +1,10 @@
-// Package demo runs a canary demonstration with real processes on one machine: a host, a
-// service with three variants and an SDK client. A good canary is promoted although its
-// analysis plugin is killed, the host is killed and restarted, and a bad canary is rolled
-// back. "dona demo" calls Run, which starts "dona demo-service" children that call Serve.
+// Package demo releases a small website with a real host, "dona proxy" and "dona run". The
+// rehearsal stops a version with a broken page, visitors stop one that cannot save, and a good
+// one is promoted. A plugin and the host are killed on the way. "dona demo" calls Run, and
+// "dona demo-service" calls Website.Serve or Serve.
 //
-// Run fails if a statement in its summary was not observed. It leaves no process or file
-// behind, even if interrupted.
+// Run fails if one of its claims was not observed. It leaves no process behind, even if
+// interrupted, and keeps its files only after a failure.
 package demo
 
 import (
@@ -25,15 +25,16 @@ import (
 const (
 	service = "checkout"
 	// longest is when the demo gives up, whatever it waits for.
-	longest = 85 * time.Second
+	longest = 5 * time.Minute
 	// stopIn is how long a child may take to end when it is asked to.
-	stopIn = 4 * time.Second
+	stopIn = 30 * time.Second
 )
 
 // Options says what to run.
 type Options struct {
 	Host    string           // path of dona-host
-	Self    string           // path of this program, for the variants' processes
+	Self    string           // path of this program, for the proxy and the versions
+	Command string           // this program as the user typed it
 	Screen  *terminal.Screen // where the story is told
 	Environ []string         // for the children; DONA_ variables are left out
 	UI      bool             // print the console's address and run until interrupted
@@ -61,17 +62,18 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("timed out after %s", longest))
 	defer cancel()
 
+	environ := spawn.Environ(o.Environ, dir)
 	s := &stage{
-		options: o, dir: dir,
+		options: o, dir: dir, environ: environ,
 		story: newStory(o.Screen),
-		spawn: spawn.New(spawn.Environ(o.Environ, dir)),
+		spawn: spawn.New(environ),
 		seen:  newObserver(),
 	}
 	playErr := s.play(whole)
 	if playErr != nil && ctx.Err() == nil && whole.Err() != nil {
 		playErr = fmt.Errorf("%w: %w", context.Cause(whole), playErr)
 	}
-	if o.UI && playErr == nil {
+	if o.UI && playErr == nil && len(s.story.failed) == 0 {
 		playErr = s.keepRunning(ctx)
 	}
 	left := s.end(ctx.Err() == nil && playErr == nil)
@@ -84,49 +86,34 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		}
 		return nil, ctx.Err()
 	}
-	return s.judge(playErr, left)
+	return s.conclude(playErr, left)
 }
 
-// judge writes the summary and says whether all of it is true.
-func (s *stage) judge(playErr error, left []string) (*Report, error) {
-	claims := s.claims()
+// conclude adds the last claims, and returns the report.
+func (s *stage) conclude(playErr error, left []string) (*Report, error) {
 	if playErr != nil {
-		claims = append(claims, Claim{false, playErr.Error()})
+		s.story.check(Claim{false, playErr.Error()})
 	}
 	if len(left) == 0 {
-		claims = append(claims, Claim{true, "all processes have exited"})
+		s.story.check(Claim{true, "all processes have exited"})
 	}
 	for _, l := range left {
-		claims = append(claims, Claim{false, l})
+		s.story.check(Claim{false, l})
 	}
-	ok := true
-	for _, c := range claims {
-		ok = ok && c.OK
-	}
-	if ok {
+	if len(s.story.failed) == 0 {
 		if err := os.RemoveAll(s.dir); err != nil {
-			claims, ok = append(claims, Claim{false, "cannot remove the temporary directory: " + err.Error()}), false
+			s.story.check(Claim{false, "cannot remove the temporary directory: " + err.Error()})
 		}
 	}
-	var failed []string
-	s.story.blank()
-	s.story.line(s.story.style.Bold("Results"))
-	for _, c := range claims {
-		mark := s.story.style.Good("  ok    ")
-		if !c.OK {
-			mark = s.story.style.Bad("  FAILED")
-			failed = append(failed, c.Text)
-		}
-		s.story.line(mark + " " + render.Clean(c.Text))
-	}
-	report := &Report{OK: ok, Seconds: s.story.elapsed().Seconds(), Seen: claims}
-	if ok {
-		s.story.line(fmt.Sprintf("\nFinished in %s. Next: start a host with \"dona-host --dev\" and try \"dona --help\".", render.Seconds(s.story.elapsed())))
+	report := &Report{OK: len(s.story.failed) == 0, Seconds: s.story.elapsed().Seconds(), Seen: s.story.claims}
+	if report.OK {
+		s.story.line(fmt.Sprintf("\nFinished in %.0f s. Next, start two versions of your own application, and run:", report.Seconds))
+		s.story.line("  " + render.Clean(s.options.Command) + " compare OLD_URL NEW_URL")
 		return report, nil
 	}
 	s.story.line("\nThe logs are in " + s.dir)
 	report.Logs = s.dir
-	return report, fmt.Errorf("%w: %s", ErrUnfulfilled, strings.Join(failed, "; "))
+	return report, fmt.Errorf("%w: %s", ErrUnfulfilled, strings.Join(s.story.failed, "; "))
 }
 
 // logFile opens a child's log for appending.

@@ -34,6 +34,11 @@ func TestDemo(t *testing.T) {
 			t.Errorf("the demo does not say %q:\n%s", word, story.Bytes())
 		}
 	}
+	for _, text := range []string{"GET / on v2 loads /app.js", "v3 was ROLLED_BACK", "v4 was PROMOTED", "dona compare OLD_URL NEW_URL"} {
+		if !strings.Contains(story.String(), text) {
+			t.Errorf("the output lacks %q:\n%s", text, story.Bytes())
+		}
+	}
 	if bytes.Contains(story.Bytes(), []byte("\x1b")) {
 		t.Errorf("escape sequences in a pipe:\n%q", story.Bytes())
 	}

@@ -68,17 +68,22 @@ func (o *observer) note(reply *donav1.StatusReply) {
 	o.last = reply
 	if st := reply.GetRollout(); st != nil {
 		now := sighting{at: time.Now(), id: st.GetId(), state: st.GetState(), step: st.GetStepIndex(), percent: st.GetStepPercent()}
-		for _, w := range reply.GetConfig().GetWeights() {
-			if w.GetVariant() == st.GetCanaryVariant() {
-				now.canary = w.GetWeight()
-			}
-		}
+		now.canary = canaryWeight(reply)
 		if n := len(o.seen); n == 0 || !o.seen[n-1].same(now) {
 			o.seen = append(o.seen, now)
 		}
 	}
 	close(o.changed)
 	o.changed = make(chan struct{})
+}
+
+func canaryWeight(reply *donav1.StatusReply) uint32 {
+	for _, w := range reply.GetConfig().GetWeights() {
+		if w.GetVariant() == reply.GetRollout().GetCanaryVariant() {
+			return w.GetWeight()
+		}
+	}
+	return 0
 }
 
 func (s sighting) same(t sighting) bool {
@@ -107,9 +112,7 @@ func (o *observer) of(id string) []sighting {
 
 // until waits for a reply for which is holds. what completes the sentence "was
 // waiting for …". alarm, when not nil, ends the wait with its error.
-func (o *observer) until(ctx context.Context, limit time.Duration, what string, is func(*donav1.StatusReply) bool, alarm func() error) (*donav1.StatusReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+func (o *observer) until(ctx context.Context, what string, is func(*donav1.StatusReply) bool, alarm func() error) (*donav1.StatusReply, error) {
 	look := time.NewTicker(100 * time.Millisecond)
 	defer look.Stop()
 	for {

@@ -3,65 +3,62 @@ package demo
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"runtime"
 	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/spawn"
-	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+// The website's versions, in the order of their release.
 const (
-	analysisPlugin = "prometheus"
-	// pluginAway is how long the host waits before it starts a plugin again that
-	// ended: long enough that two steps are served without it: an
-	// answer from before still counts for 5 s.
-	pluginAway = 9 * time.Second
-	stepTime   = 4 * time.Second
-	maxP95     = 250 // milliseconds
-	perVariant = 2   // endpoints
-	badPercent = 30  // of the bad variant's responses are 404
-	// hostAway is how long the client is on its own.
-	hostAway = 3 * time.Second
+	original    = "v1"
+	brokenPage  = "v2"
+	brokenSave  = "v3"
+	repaired    = "v4"
+	interactive = "v5" // only with --ui
+)
+
+const (
+	stepTime = 4 * time.Second
+	// pluginDowntime delays the restart of the killed plugin until its last result has expired.
+	pluginDowntime = 9 * time.Second
+	// outageRequests is how many requests the visitors send before the killed host is restarted.
+	outageRequests = 200
 )
 
 var steps = []uint32{10, 50, 100}
 
-// facts are what the acts found; the claims are judged on them.
+// facts are the observations around the two kills.
 type facts struct {
-	good, bad      string // ids of the rollouts
-	killed, reborn int    // pids of the analysis plugin
+	killed, reborn int // pids of the analysis plugin
 	killedAt       time.Time
 	before, after  *donav1.StatusReply // around the host's restart
-	alone          int                 // requests answered while no host ran
-	aloneFor       time.Duration
-	backAfter      time.Duration // until the host answered again
-	rolledBack     time.Time     // when the client had applied it
-	sinceRollback  int           // requests before that moment
-	attested       *attested
-	end            totals
-	ended          bool // the last act was played
+	alone          int                 // requests served while no host ran
 }
 
-// play runs the acts.
+// play runs the acts, and stops after the first one with an error or a false claim.
 func (s *stage) play(ctx context.Context) error {
 	s.plugins = map[int]string{}
-	for _, act := range []func(context.Context) error{s.opening, s.goodCanary, s.badCanary, s.hostRestart, s.attestation} {
-		if err := act(ctx); err != nil {
+	acts := []func(context.Context) error{s.opening, s.releaseBrokenPage, s.releaseBrokenSave, s.releaseRepaired, s.hostRestart, s.attestation}
+	for _, act := range acts {
+		err := act(ctx)
+		if err != nil || len(s.story.failed) > 0 {
 			return err
 		}
 	}
-	s.facts.end, s.facts.ended = s.traffic.totals(), true
+	s.story.check(served(s.traffic.totals(), s.rollbackApplied))
 	return nil
 }
 
-// opening starts the host, the first variant and the client.
+// opening starts the host, the proxy, the first version and the visitors.
 func (s *stage) opening(ctx context.Context) (err error) {
-	s.story.line(s.story.style.Bold("Dodona demo") + ": a host, a service in three variants and a client, all on this machine")
+	s.story.line(s.story.style.Bold("Dodona demo") + `: a small shop behind "dona proxy --sticky", released with "dona run --rehearse".`)
+	s.story.line(fmt.Sprintf("No thresholds are set. Only the timing is changed: a rollout has %d steps of %.0f s.", len(steps), stepTime.Seconds()))
 	if s.ports, err = freePorts(); err != nil {
 		return err
 	}
@@ -69,149 +66,157 @@ func (s *stage) opening(ctx context.Context) (err error) {
 		return err
 	}
 	s.control, s.admin = donav1.NewControlPlaneClient(s.conn), donav1.NewHostAdminClient(s.conn)
-	s.story.chapter("1. A host, a service, a client")
 	if err := s.startHost(ctx); err != nil {
 		return err
 	}
-	s.story.tell("the host is listening on %s (pid %d)", s.ports.grpc, s.host.PID())
 	if s.options.UI {
 		s.story.tell("watch the demo at %s", s.consoleURL())
 	}
-
+	if err := s.applySteps(ctx, percents(), stepTime); err != nil {
+		return err
+	}
 	watch, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopWatch = stop
 	s.background.Go(func() { s.seen.watch(watch, s.control) })
-	if err := s.startVariant("v1", 0); err != nil {
-		return err
-	}
-	if err := s.endpoints(ctx, "v1", perVariant); err != nil {
-		return err
-	}
-	s.story.tell("%s v1 registered %d endpoints", service, perVariant)
 
-	if s.traffic, err = newTraffic(ctx, s.ports.grpc); err != nil {
+	s.proxy, err = s.startDona("proxy", "proxy", "--listen", s.ports.proxy, "--service", service, "--sticky")
+	if err != nil {
 		return err
 	}
-	ready, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	// Ready is done with the first snapshot; the endpoints were seen above.
-	if err := s.traffic.service.Ready(ready); err != nil {
-		return fmt.Errorf("client: %w", err)
+	if err := s.startVersion(original, ""); err != nil {
+		return err
 	}
-	if s.metrics, err = serveMetrics(func(variant string) (time.Duration, int) { return s.traffic.quantile(variant, 0.95) }); err != nil {
+	s.traffic = newTraffic("http://" + s.ports.proxy)
+	_, err = s.until(ctx, "the website", func(r *donav1.StatusReply) bool {
+		return endpointsOf(r, original) > 0 && s.traffic.send(ctx, nil, "/").status == http.StatusOK
+	})
+	if err != nil {
 		return err
 	}
 	sending, stopTraffic := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopTraffic = stopTraffic
 	s.background.Go(func() { s.traffic.run(sending) })
-	s.story.tell("a client sends about %d requests per second, each routed by the SDK", int(workers*time.Second/every))
+	s.story.tell("%s serves %s; simulated visitors open its page and save a cart", original, s.traffic.url)
 	return nil
 }
 
-// start starts a rollout and returns its ID.
-func (s *stage) start(ctx context.Context, canary, stable string, rehearse bool) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
-	defer cancel()
-	request := &donav1.StartRolloutRequest{
-		Service: service, CanaryVariant: canary, StableVariant: stable,
-		Steps: steps, StepSeconds: uint32(stepTime / time.Second), MaxErrorPercent: comparison.NoErrorLimit, MinRequests: 20, Rehearse: &rehearse,
-		Analysis: []*donav1.AnalysisQuery{{
-			Name: "p95", PrometheusUrl: s.metrics.url, Query: query(canary), MaxValue: maxP95, TimeoutMs: 1000,
-		}, comparison.Query()},
+func (s *stage) releaseBrokenPage(ctx context.Context) error {
+	s.story.chapter("1. The build of " + brokenPage + " lacks its script")
+	before := s.traffic.totals()
+	if err := s.startVersion(brokenPage, scriptPath); err != nil {
+		return err
 	}
-	if _, err := s.control.StartRollout(ctx, request); err != nil {
-		return "", fmt.Errorf("rollout of %s: %w", canary, err)
-	}
-	reply, err := s.control.GetStatus(ctx, &donav1.GetStatusRequest{Service: service})
+	s.story.tell("the host rehearses: it requests the same pages from both versions, and retries any that differ")
+	reply, err := s.awaitVerdict(ctx, brokenPage)
 	if err != nil {
-		return "", fmt.Errorf("rollout of %s: %w", canary, err)
+		return err
 	}
-	return reply.GetRollout().GetId(), nil
+	s.story.check(stoppedByRehearsal(reply, before, s.traffic.totals()))
+	return nil
 }
 
-// follow shows a rollout until is holds.
-func (s *stage) follow(ctx context.Context, limit time.Duration, id, what string, is func(*donav1.RolloutStatus) bool) error {
-	_, err := s.seen.until(ctx, limit, what, func(r *donav1.StatusReply) bool {
-		st := r.GetRollout()
-		if st.GetId() != id {
-			return false
+func (s *stage) releaseBrokenSave(ctx context.Context) error {
+	s.story.chapter("2. The pages of " + brokenSave + " work, but saving fails")
+	before := s.traffic.totals()
+	if err := s.startVersion(brokenSave, savePath); err != nil {
+		return err
+	}
+	if _, err := s.awaitStep(ctx, brokenSave, 0); err != nil {
+		return err
+	}
+	reply, err := s.awaitVerdict(ctx, brokenSave)
+	if err != nil {
+		return err
+	}
+	_, err = s.until(ctx, "the proxy to apply the verdict", func(r *donav1.StatusReply) bool {
+		return r != reply && proxyIsCurrent(r)
+	})
+	if err != nil {
+		return err
+	}
+	s.rollbackApplied = time.Now()
+	s.story.check(stoppedByVisitors(reply, before, s.traffic.totals()))
+	return nil
+}
+
+// releaseRepaired also kills the plugin that compares the versions, in the second step.
+func (s *stage) releaseRepaired(ctx context.Context) error {
+	s.story.chapter("3. " + repaired + " works, and a plugin crashes during its rollout")
+	if err := s.startVersion(repaired, ""); err != nil {
+		return err
+	}
+	reached, err := s.awaitStep(ctx, repaired, 1)
+	if err != nil {
+		return err
+	}
+	if reached {
+		if err := s.killPlugin(ctx); err != nil {
+			return err
 		}
-		view := render.RolloutOf(r)
-		view.StepDwell = stepTime
-		s.story.picture(view)
-		return is(st)
-	}, s.hostDied)
-	return err
-}
-
-// goodCanary promotes v2, and kills the analysis plugin on the way.
-func (s *stage) goodCanary(ctx context.Context) error {
-	s.story.chapter("2. A good canary whose analysis plugin is killed mid-rollout")
-	id, err := s.start(ctx, "v2", "v1", true)
+	}
+	reply, err := s.awaitVerdict(ctx, repaired)
 	if err != nil {
 		return err
 	}
-	s.facts.good = id
-	s.story.tell("rollout of v2 through %s, %s each, no worse than v1, p95 at most %d ms; v2 is not running yet", percents(), render.Seconds(stepTime), maxP95)
-	if err := s.startVariant("v2", 0); err != nil {
-		return err
-	}
-	err = s.follow(ctx, 40*time.Second, id, "the second step", func(st *donav1.RolloutStatus) bool {
-		return st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && st.GetStepIndex() == 1 || render.Ended(st.GetState())
-	})
-	if err != nil {
-		return err
-	}
-	s.tellRehearsal()
-	if err := s.killPlugin(ctx); err != nil {
-		return err
-	}
-	err = s.follow(ctx, 25*time.Second, id, "HOLDING without the plugin", func(st *donav1.RolloutStatus) bool {
-		return st.GetState() == donav1.RolloutStatus_STATE_HOLDING || render.Ended(st.GetState())
-	})
-	if err != nil {
-		return err
-	}
-	if st, _ := s.seen.newest(); st.GetRollout().GetState() == donav1.RolloutStatus_STATE_HOLDING {
-		s.story.tell("HOLDING: the step duration elapsed without analysis data, so the weights stay unchanged")
-	}
-	err = s.follow(ctx, 40*time.Second, id, "v2 to be PROMOTED", func(st *donav1.RolloutStatus) bool { return render.Ended(st.GetState()) })
-	if err != nil {
-		return err
-	}
-	p, err := s.plugin(ctx, "analysis", analysisPlugin)
+	p, err := s.plugin(ctx, "analysis", comparison.Provider)
 	if err != nil {
 		return err
 	}
 	s.facts.reborn = int(p.GetPid())
-	s.story.settle()
-	reply, _ := s.seen.newest()
-	s.story.tell("v2 is %s; the plugin restarted automatically (pid %d)", render.State(reply.GetRollout().GetState()), p.GetPid())
+	seen := s.seen.of(reply.GetRollout().GetId())
+	s.story.check(promoted(seen))
+	if reached {
+		s.story.check(held(seen, &s.facts))
+	}
 	return nil
 }
 
-// tellRehearsal prints the result of the current rollout's rehearsal.
-func (s *stage) tellRehearsal() {
-	reply, _ := s.seen.newest()
-	for _, check := range reply.GetRollout().GetAnalysis() {
-		if check.GetName() == rehearsal.CheckName {
-			s.story.tell("the rehearsal before the first step: %s", render.Clean(check.GetDetail()))
-		}
+// awaitStep waits until a version's rollout reaches a step. It returns false if the rollout ends first.
+func (s *stage) awaitStep(ctx context.Context, variant string, index uint32) (bool, error) {
+	reply, err := s.until(ctx, variant+" to get visitors", func(r *donav1.StatusReply) bool {
+		st := r.GetRollout()
+		reached := st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && st.GetStepIndex() >= index
+		return st.GetCanaryVariant() == variant && (reached || render.Ended(st.GetState()))
+	})
+	st := reply.GetRollout()
+	if err != nil || render.Ended(st.GetState()) {
+		return false, err
 	}
+	s.story.tell("%s passed the rehearsal, and now gets %d%% of the visitors (%s step %d/%d)",
+		variant, st.GetStepPercent(), render.State(st.GetState()), st.GetStepIndex()+1, len(steps))
+	return true, nil
 }
 
-// percents is the steps for people.
+// awaitVerdict waits until a version's rollout ends, and prints the host's reason.
+func (s *stage) awaitVerdict(ctx context.Context, variant string) (*donav1.StatusReply, error) {
+	reply, err := s.until(ctx, "the verdict on "+variant, func(r *donav1.StatusReply) bool {
+		return r.GetRollout().GetCanaryVariant() == variant && render.Ended(r.GetRollout().GetState())
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.story.tell("%s", reply.GetRollout().GetReason())
+	return reply, nil
+}
+
+// proxyIsCurrent reports whether the proxy has applied the host's latest configuration.
+func proxyIsCurrent(r *donav1.StatusReply) bool {
+	w := r.GetWatchers()
+	return w.GetConnected() > 0 && w.GetOnCurrentVersion() == w.GetConnected()
+}
+
+// percents formats the steps for the output and the service file.
 func percents() string {
 	texts := make([]string, len(steps))
 	for i, p := range steps {
-		texts[i] = fmt.Sprintf("%d %%", p)
+		texts[i] = fmt.Sprintf("%d%%", p)
 	}
 	return strings.Join(texts, ", ")
 }
 
 // killPlugin kills the analysis plugin's process, after a look at whose it is.
 func (s *stage) killPlugin(ctx context.Context) error {
-	p, err := s.plugin(ctx, "analysis", analysisPlugin)
+	p, err := s.plugin(ctx, "analysis", comparison.Provider)
 	if err != nil {
 		return err
 	}
@@ -226,7 +231,7 @@ func (s *stage) killPlugin(ctx context.Context) error {
 		return fmt.Errorf("kill -9 of the analysis plugin: %w", err)
 	}
 	s.facts.killed, s.facts.killedAt = pid, time.Now()
-	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the analysis plugin is down", pid)))
+	s.story.tell("kill -9 %d: the plugin that compares the versions is down", pid)
 	return nil
 }
 
@@ -243,72 +248,30 @@ func descends(pid, of int) bool {
 	return false
 }
 
-// hostRestart kills the host and starts it again while requests go on.
+// hostRestart kills the host and restarts it while visitors keep arriving.
 func (s *stage) hostRestart(ctx context.Context) error {
-	s.story.chapter("4. The host is killed; requests continue")
-	before, _ := s.seen.newest()
-	s.facts.before = before
-	pid := s.host.PID()
+	s.story.chapter("4. The host crashes, and then signs a report of all releases")
+	s.facts.before, _ = s.seen.newest()
 	s.host.Kill()
-	died := time.Now()
 	start := s.traffic.totals()
-	s.story.tell("%s", s.story.style.Warn(fmt.Sprintf("kill -9 %d: the host is down", pid)))
-	if err := backoff.Sleep(ctx, hostAway); err != nil {
+	s.story.tell("kill -9 %d: the host is down", s.host.PID())
+	stale, err := s.seen.until(ctx, "requests during the outage", func(*donav1.StatusReply) bool {
+		return s.traffic.totals().requests >= start.requests+outageRequests
+	}, nil)
+	if err != nil {
 		return err
 	}
 	now := s.traffic.totals()
-	s.facts.alone, s.facts.aloneFor = now.requests-start.requests-(now.failed-start.failed), time.Since(died)
-	s.story.tell("%d requests routed and served during the outage, %d failed", s.facts.alone, now.failed-start.failed)
+	s.facts.alone = now.requests - start.requests - (now.failed - start.failed)
 	if err := s.startHost(ctx); err != nil {
 		return err
 	}
-	s.facts.backAfter = time.Since(died)
-	s.story.tell("the host restarted with its existing data (pid %d)", s.host.PID())
-	// Both have to be back: the endpoints' leases, and the client's watch.
-	want := len(before.GetConfig().GetEndpoints())
-	reply, err := s.seen.until(ctx, 25*time.Second, "the endpoints and the client to reconnect", func(r *donav1.StatusReply) bool {
-		status := s.traffic.service.Status()
-		return r != before && len(r.GetConfig().GetEndpoints()) == want && r.GetWatchers().GetConnected() > 0 && !status.Stale
-	}, s.hostDied)
+	s.facts.after, err = s.until(ctx, "the website and the proxy to reconnect", func(r *donav1.StatusReply) bool {
+		return r != stale && endpointsOf(r, repaired) > 0 && proxyIsCurrent(r)
+	})
 	if err != nil {
 		return err
 	}
-	s.facts.after = reply
-	s.story.tell("%d endpoints and the client have reconnected", want)
+	s.story.check(survived(&s.facts))
 	return nil
-}
-
-// badCanary rolls v3 back.
-func (s *stage) badCanary(ctx context.Context) error {
-	s.story.chapter("3. A bad canary that returns no 5xx")
-	if err := s.startVariant("v3", badPercent); err != nil {
-		return err
-	}
-	if err := s.endpoints(ctx, "v3", perVariant); err != nil {
-		return err
-	}
-	s.story.tell("v3 registered %d endpoints; it returns 404 for about %d %% of its requests, which no error rate limit would notice", perVariant, badPercent)
-	id, err := s.start(ctx, "v3", "v2", false)
-	if err != nil {
-		return err
-	}
-	s.facts.bad = id
-	err = s.follow(ctx, 30*time.Second, id, "v3 to be ROLLED_BACK", func(st *donav1.RolloutStatus) bool { return render.Ended(st.GetState()) })
-	if err != nil {
-		return err
-	}
-	s.story.settle()
-	reply, _ := s.seen.newest()
-	// The client may be one push behind; from then on no request may go to v3.
-	version := reply.GetConfig().GetVersion()
-	if _, err := s.seen.until(ctx, 10*time.Second, "the client to apply the rollback", func(*donav1.StatusReply) bool {
-		return s.traffic.service.Status().Version >= version
-	}, s.hostDied); err != nil {
-		return err
-	}
-	s.facts.rolledBack = time.Now()
-	s.facts.sinceRollback = s.traffic.totals().requests
-	s.story.tell("v3 is %s; quarantined: %s", render.State(reply.GetRollout().GetState()), strings.Join(reply.GetConfig().GetQuarantinedVariants(), ", "))
-	s.story.tell("reason: %s", render.Clean(reply.GetRollout().GetReason()))
-	return backoff.Sleep(ctx, time.Second)
 }

@@ -136,7 +136,7 @@ func (v Variant) handler() http.Handler {
 		if backoff.Sleep(r.Context(), wait) != nil {
 			return
 		}
-		w.Header().Set("X-Variant", v.Name)
+		w.Header().Set(variantHeader, v.Name)
 		if rand.IntN(100) < v.ErrorPercent {
 			http.Error(w, v.Name+" failed", http.StatusInternalServerError)
 			return

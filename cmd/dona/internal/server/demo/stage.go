@@ -3,6 +3,8 @@ package demo
 import (
 	"context"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -20,38 +23,40 @@ type stage struct {
 	options Options
 	dir     string
 	story   *story
+	environ []string // of every child
 	spawn   *spawn.Spawner
 	seen    *observer
 
 	ports   ports
 	host    *spawn.Child
+	proxy   *spawn.Child
+	version *spawn.Child // the newest dona run
 	conn    *grpc.ClientConn
 	control donav1.ControlPlaneClient
 	admin   donav1.HostAdminClient
 	traffic *traffic
-	metrics *metrics
 
 	stopTraffic context.CancelFunc
 	background  sync.WaitGroup
 	stopWatch   context.CancelFunc
 
-	plugins map[int]string // every plugin process seen, by pid
-	facts   facts
+	plugins         map[int]string // every plugin process seen, by pid
+	facts           facts
+	rollbackApplied time.Time // when the proxy had applied the rollback of brokenSave
 }
 
-// ports are the host's, the same after its restart.
-type ports struct{ grpc, bootstrap, http string }
+// ports are the listen addresses of the host, which keeps them across its restart, and of the proxy.
+type ports struct{ grpc, bootstrap, http, proxy string }
 
-// freePorts are ports for the host, free again when it comes back.
 func freePorts() (ports, error) {
-	var addresses [3]string
+	var addresses [4]string
 	for i := range addresses {
 		var err error
 		if addresses[i], err = loopback.Free(); err != nil {
 			return ports{}, fmt.Errorf("no free port on 127.0.0.1: %w", err)
 		}
 	}
-	return ports{addresses[0], addresses[1], addresses[2]}, nil
+	return ports{addresses[0], addresses[1], addresses[2], addresses[3]}, nil
 }
 
 // startHost starts the host and waits until it answers.
@@ -60,17 +65,15 @@ func (s *stage) startHost(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.host, err = s.spawn.Start("dona-host", s.options.Host, []string{
+	s.host, err = s.spawn.Start("host", s.options.Host, []string{
 		"--dev", "--data-dir", filepath.Join(s.dir, "data"),
 		"--grpc-listen", s.ports.grpc, "--bootstrap-listen", s.ports.bootstrap, "--http-listen", s.ports.http,
-	}, []string{"DONA_PLUGINS_BACKOFF_MIN=" + pluginAway.String(), "DONA_PLUGINS_BACKOFF_MAX=" + (pluginAway + time.Second).String()}, log)
+	}, []string{"DONA_PLUGINS_BACKOFF_MIN=" + pluginDowntime.String(), "DONA_PLUGINS_BACKOFF_MAX=" + (pluginDowntime + time.Second).String()}, log)
 	if err != nil {
 		return err
 	}
-	limit, cancel := context.WithTimeout(ctx, 20*time.Second)
-	defer cancel()
 	for {
-		ask, stop := context.WithTimeout(limit, time.Second)
+		ask, stop := context.WithTimeout(ctx, requestTimeout)
 		_, err := s.control.ListServices(ask, &donav1.ListServicesRequest{})
 		stop()
 		if err == nil {
@@ -79,32 +82,51 @@ func (s *stage) startHost(ctx context.Context) error {
 		if dead, how := s.host.Ended(); dead {
 			return fmt.Errorf("the host exited (%s); %s", how, spawn.Tail(filepath.Join(s.dir, "host.log")))
 		}
-		if backoff.Sleep(limit, 50*time.Millisecond) != nil {
+		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
 			return fmt.Errorf("the host is not responding: %w", err)
 		}
 	}
 }
 
-// startVariant starts a variant's process; its endpoints appear when they are
-// registered.
-func (s *stage) startVariant(name string, notFoundPercent int) error {
-	log, err := s.logFile("service-" + name)
-	if err != nil {
+// serviceFile has the settings that dona run gives a new service, with other steps. Its
+// evidence_wait keeps those short steps from passing without visitors on a slow machine.
+const serviceFile = `service: %s
+rollout: {auto: true, gate: compare, steps: [%s], step: %s, evidence_wait: 30s}
+`
+
+// applySteps sets the steps of later rollouts with dona apply.
+func (s *stage) applySteps(ctx context.Context, list string, duration time.Duration) error {
+	path := filepath.Join(s.dir, service+".yaml")
+	if err := os.WriteFile(path, fmt.Appendf(nil, serviceFile, service, list, duration), 0o600); err != nil {
 		return err
 	}
-	_, err = s.spawn.Start("variant "+name, s.options.Self, []string{
-		"demo-service", "--host", s.ports.grpc, "--service", service, "--variant", name,
-		"--not-found-percent", fmt.Sprint(notFoundPercent),
-	}, nil, log)
+	cmd := exec.CommandContext(ctx, s.options.Self, "apply", "--host", s.ports.grpc, "--timeout", requestTimeout.String(), "-f", path)
+	cmd.Env = s.environ
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("dona apply: %w: %s", err, out)
+	}
+	return nil
+}
+
+// startDona starts a dona command that uses the demo's host.
+func (s *stage) startDona(name string, args ...string) (*spawn.Child, error) {
+	log, err := s.logFile(name)
+	if err != nil {
+		return nil, err
+	}
+	return s.spawn.Start(name, s.options.Self, args, []string{"DONA_HOST=" + s.ports.grpc}, log)
+}
+
+// startVersion releases a version of the website that lacks one path, or none.
+func (s *stage) startVersion(variant, without string) (err error) {
+	s.version, err = s.startDona("service-"+variant, "run", service, "--variant", variant, "--rehearse", "--",
+		s.options.Self, "demo-service", "--website", "127.0.0.1:{port}", "--variant", variant, "--without="+without)
 	return err
 }
 
-// endpoints waits until n endpoints of a variant are in the snapshot.
-func (s *stage) endpoints(ctx context.Context, variant string, n int) error {
-	_, err := s.seen.until(ctx, 20*time.Second, fmt.Sprintf("%d endpoints of %s", n, variant), func(r *donav1.StatusReply) bool {
-		return endpointsOf(r, variant) == n
-	}, s.hostDied)
-	return err
+// until waits for a status that satisfies is. It fails early if a required process exits.
+func (s *stage) until(ctx context.Context, what string, is func(*donav1.StatusReply) bool) (*donav1.StatusReply, error) {
+	return s.seen.until(ctx, what, is, s.crashed)
 }
 
 func endpointsOf(r *donav1.StatusReply, variant string) (n int) {
@@ -116,17 +138,22 @@ func endpointsOf(r *donav1.StatusReply, variant string) (n int) {
 	return n
 }
 
-// hostDied ends a wait that a host which ended by itself will never fulfil.
-func (s *stage) hostDied() error {
-	if dead, how := s.host.Ended(); dead {
-		return fmt.Errorf("the host exited unexpectedly (%s); %s", how, spawn.Tail(filepath.Join(s.dir, "host.log")))
+// crashed returns an error if the host, the proxy or the newest version has exited unexpectedly.
+func (s *stage) crashed() error {
+	for _, child := range []*spawn.Child{s.host, s.proxy, s.version} {
+		exited, how := child.Ended()
+		// dona run exits with 0 when its version is retired, and with 6 when it is rolled back.
+		expected := child == s.version && (how == "exit status 0" || how == "exit status 6")
+		if exited && !expected {
+			return fmt.Errorf("%s exited unexpectedly (%s); %s", child.Name(), how, spawn.Tail(filepath.Join(s.dir, child.Name()+".log")))
+		}
 	}
 	return nil
 }
 
 // plugin looks up a plugin, and remembers the processes of all.
 func (s *stage) plugin(ctx context.Context, kind, name string) (*donav1.PluginStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	reply, err := s.admin.ListPlugins(ctx, &donav1.ListPluginsRequest{})
 	if err != nil {
@@ -160,13 +187,8 @@ func (s *stage) end(gently bool) (problems []string) {
 		s.stopWatch()
 	}
 	s.background.Wait()
-	if s.traffic != nil && gently {
-		if err := s.traffic.client.Close(); err != nil {
-			problems = append(problems, "the client could not deliver its reports: "+err.Error())
-		}
-	}
 	if gently {
-		_, err := s.plugin(context.Background(), "analysis", analysisPlugin)
+		_, err := s.plugin(context.Background(), "analysis", comparison.Provider)
 		if err != nil {
 			problems = append(problems, err.Error())
 		}
@@ -175,9 +197,6 @@ func (s *stage) end(gently bool) (problems []string) {
 		problems = append(problems, fmt.Sprintf("%s did not exit within %s and was killed", name, stopIn))
 	}
 	s.spawn.Close()
-	if s.metrics != nil {
-		s.metrics.close()
-	}
 	if s.conn != nil {
 		_ = s.conn.Close()
 	}

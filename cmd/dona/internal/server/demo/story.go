@@ -2,22 +2,20 @@ package demo
 
 import (
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/terminal"
 )
 
-// story tells what happens, with the time since the beginning. It is safe for
-// concurrent use.
+// story prints the demo's progress, and collects the claims that it has printed.
 type story struct {
-	style render.Style
-	began time.Time
-
-	mu     sync.Mutex
+	style  render.Style
+	began  time.Time
 	screen *terminal.Screen
-	mark   string
+
+	claims []Claim
+	failed []string // the texts of the false claims
 }
 
 func newStory(screen *terminal.Screen) *story {
@@ -26,50 +24,24 @@ func newStory(screen *terminal.Screen) *story {
 
 func (s *story) elapsed() time.Duration { return time.Since(s.began) }
 
-// A write that fails ends nothing: the demo has processes to bring home, and
-// what it returns does not depend on who listens.
+// line ignores write errors, because the demo must still stop its processes.
+func (s *story) line(text string) { _ = s.screen.Above(text) }
 
-func (s *story) line(text string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_ = s.screen.Above(text)
-}
+func (s *story) chapter(title string) { s.line("\n" + s.style.Bold(title)) }
 
-func (s *story) blank() { s.line("") }
-
-func (s *story) stamp() string { return s.style.Dim(fmt.Sprintf("%5.1f s", s.elapsed().Seconds())) }
-
-// tell is one sentence of the story.
+// tell prints an event with the time since the start.
 func (s *story) tell(format string, args ...any) {
-	s.line(s.stamp() + "  " + fmt.Sprintf(format, args...))
+	stamp := s.style.Dim(fmt.Sprintf("%4.0f s", s.elapsed().Seconds()))
+	s.line(stamp + "  " + render.Clean(fmt.Sprintf(format, args...)))
 }
 
-// chapter begins a part of it.
-func (s *story) chapter(title string) {
-	s.settle()
-	s.line("")
-	s.line(s.style.Bold(title))
-}
-
-// settle leaves the picture that was drawn last on the screen.
-func (s *story) settle() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.screen.Keep()
-	s.mark = ""
-}
-
-// picture shows a rollout: redrawn in place on a terminal, a line per change
-// elsewhere.
-func (s *story) picture(r render.Rollout) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.screen.Live() {
-		_ = s.screen.Draw(append([]string{""}, s.style.Block(r)...))
-		return
+// check prints a claim and adds it to the report.
+func (s *story) check(c Claim) {
+	mark := s.style.Good("    ok")
+	if !c.OK {
+		mark = s.style.Bad("FAILED")
+		s.failed = append(s.failed, c.Text)
 	}
-	if mark := render.Brief(r, false); mark != s.mark {
-		s.mark = mark
-		_ = s.screen.Above(s.stamp() + "    " + mark)
-	}
+	s.claims = append(s.claims, c)
+	s.line(mark + "  " + render.Clean(c.Text))
 }

@@ -4,187 +4,143 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
-	"slices"
-	"strconv"
+	"net/http/cookiejar"
+	"strings"
 	"sync"
 	"time"
-
-	"github.com/dodona-project/dodona/sdk/dona"
 )
 
 const (
-	// workers send one request after the other; together about 100 a second.
-	workers = 4
-	every   = 40 * time.Millisecond
-	users   = 2000
-	// recent is the span of the latencies that the demo's metrics show.
-	recent = 10 * time.Second
+	// Each worker starts a visit every visitInterval, or less often on a slow machine.
+	workers        = 4
+	visitInterval  = 120 * time.Millisecond
+	requestTimeout = 30 * time.Second
 )
 
-// traffic is the client: for each request the SDK decides, and a real HTTP
-// request goes to the endpoint that it picked.
+// traffic simulates the website's visitors, and counts the responses that they get from the proxy.
 type traffic struct {
-	client  *dona.Client
-	service *dona.Service
-	http    *http.Client
+	url       string
+	transport http.Transport
 
-	mu       sync.Mutex
-	total    int
-	failures []string // no decision, or a transport error
-	failed   int
-	variants map[string]*tally
+	mu     sync.Mutex
+	counts totals
 }
 
-// tally is what came of the requests to one variant.
+// totals are the visitors' counts so far.
+type totals struct {
+	visitors, requests int
+	failed             int // requests, other than lostSaves
+	firstFailure       string
+	lostSaves          int // 404 responses to the form of the version that lacks its route
+	variants           map[string]tally
+}
+
+// tally counts the responses of one variant.
 type tally struct {
 	requests  int
-	errors    int       // responses other than 200
-	last      time.Time // when the last one was decided
-	latencies []measured
+	lastVisit time.Time // when the newest visit that reached it began
 }
 
-type measured struct {
-	at   time.Time
-	took time.Duration
+func newTraffic(url string) *traffic {
+	return &traffic{url: url, transport: http.Transport{MaxIdleConnsPerHost: workers}, counts: totals{variants: map[string]tally{}}}
 }
 
-func newTraffic(ctx context.Context, target string) (*traffic, error) {
-	client, err := dona.Dial(ctx, target, dona.WithoutCache(), dona.WithCaller("demo-client", ""), dona.WithReportInterval(200*time.Millisecond))
-	if err != nil {
-		return nil, fmt.Errorf("client: %w", err)
-	}
-	t := &traffic{
-		client: client, service: client.Service(service), variants: map[string]*tally{},
-		http: &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: workers, Proxy: nil}},
-	}
-	return t, nil
-}
-
-// run sends requests until ctx ends; it returns when none is under way.
+// run sends visitors until ctx is done, and lets the last ones finish.
 func (t *traffic) run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for worker := range workers {
+	for range workers {
 		wg.Go(func() {
-			tick := time.NewTicker(every)
+			tick := time.NewTicker(visitInterval)
 			defer tick.Stop()
-			for n := worker; ; n += workers {
-				select {
-				case <-ctx.Done():
-					return
-				case <-tick.C:
-				}
-				// The last request is not cut off: that would count as failed.
-				t.one(context.WithoutCancel(ctx), "user-"+strconv.Itoa(n*7919%users))
+			for ctx.Err() == nil {
+				t.visit(context.WithoutCancel(ctx))
+				<-tick.C
 			}
 		})
 	}
 	wg.Wait()
-	t.http.CloseIdleConnections()
+	t.transport.CloseIdleConnections()
 }
 
-// one sends one request for a user.
-func (t *traffic) one(ctx context.Context, user string) {
+// visit is one new visitor, who loads the page and its script, and submits the form.
+func (t *traffic) visit(ctx context.Context) {
 	began := time.Now()
-	pick, err := t.service.Pick(ctx, dona.Request{Unit: user})
-	if err != nil {
-		t.fail("routing failed: " + err.Error())
-		return
+	jar, _ := cookiejar.New(nil) // never fails
+	t.mu.Lock()
+	t.counts.visitors++
+	t.mu.Unlock()
+	for _, path := range []string{"/", scriptPath, savePath} {
+		t.count(began, path, t.send(ctx, jar, path))
 	}
-	code, err := t.send(ctx, pick.Endpoint.Address)
-	took := time.Since(began)
-	if err != nil {
-		pick.Done(dona.Outcome{Success: false, Latency: took, Code: "transport"})
-		t.fail(pick.Endpoint.ID + ": " + err.Error())
-		return
-	}
-	pick.Done(dona.Outcome{Success: code < 500, Latency: took, Code: strconv.Itoa(code)})
-	t.count(pick.Decision.Variant, code == http.StatusOK, began, took)
 }
 
-func (t *traffic) send(ctx context.Context, address string) (int, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/", nil)
-	if err != nil {
-		return 0, err
+// outcome is the result of one request.
+type outcome struct {
+	variant string
+	status  int
+	err     error
+}
+
+// send requests a path with the headers by which the proxy recognizes a browser's page loads.
+func (t *traffic) send(ctx context.Context, jar http.CookieJar, path string) outcome {
+	method, form := http.MethodGet, ""
+	header := http.Header{"Sec-Fetch-Mode": {"navigate"}, "Sec-Fetch-Dest": {"document"}}
+	switch path {
+	case scriptPath:
+		header = http.Header{"Sec-Fetch-Mode": {"no-cors"}, "Sec-Fetch-Dest": {"script"}}
+	case savePath:
+		method, form = http.MethodPost, "item=Green+tea"
+		header.Set("Content-Type", "application/x-www-form-urlencoded")
 	}
-	response, err := t.http.Do(request)
+	request, err := http.NewRequestWithContext(ctx, method, t.url+path, strings.NewReader(form))
 	if err != nil {
-		return 0, err
+		return outcome{err: err}
+	}
+	request.Header = header
+	client := http.Client{Transport: &t.transport, Jar: jar, Timeout: requestTimeout}
+	response, err := client.Do(request)
+	if err != nil {
+		return outcome{err: err}
 	}
 	defer response.Body.Close()
-	if _, err := io.Copy(io.Discard, response.Body); err != nil {
-		return 0, err
-	}
-	return response.StatusCode, nil
+	_, err = io.Copy(io.Discard, response.Body)
+	return outcome{response.Header.Get(variantHeader), response.StatusCode, err}
 }
 
-func (t *traffic) fail(why string) {
+func (t *traffic) count(visit time.Time, path string, o outcome) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.total++
-	t.failed++
-	if len(t.failures) < 5 {
-		t.failures = append(t.failures, why)
-	}
-}
-
-func (t *traffic) count(variant string, good bool, began time.Time, took time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.total++
-	v := t.variants[variant]
-	if v == nil {
-		v = &tally{}
-		t.variants[variant] = v
-	}
+	c := &t.counts
+	c.requests++
+	v := c.variants[o.variant]
 	v.requests++
-	if !good {
-		v.errors++
+	if visit.After(v.lastVisit) {
+		v.lastVisit = visit
 	}
-	if began.After(v.last) {
-		v.last = began
-	}
-	v.latencies = append(v.latencies, measured{began, took})
-	if old := len(v.latencies) - 4096; old > 0 {
-		v.latencies = slices.Delete(v.latencies, 0, old)
+	c.variants[o.variant] = v
+	switch {
+	case o.err != nil:
+		c.fail(o.err.Error())
+	case o.variant == brokenSave && path == savePath && o.status == http.StatusNotFound:
+		c.lostSaves++
+	case o.status != http.StatusOK:
+		c.fail(fmt.Sprintf("%s returned %d (variant %q)", path, o.status, o.variant))
 	}
 }
 
-// totals are the counts so far.
-type totals struct {
-	requests, failed int
-	failures         []string
-	variants         map[string]tally // without latencies
+func (c *totals) fail(why string) {
+	if c.failed == 0 {
+		c.firstFailure = why
+	}
+	c.failed++
 }
 
 func (t *traffic) totals() totals {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := totals{requests: t.total, failed: t.failed, failures: slices.Clone(t.failures), variants: map[string]tally{}}
-	for name, v := range t.variants {
-		out.variants[name] = tally{requests: v.requests, errors: v.errors, last: v.last}
-	}
+	out := t.counts
+	out.variants = maps.Clone(out.variants)
 	return out
-}
-
-// quantile is the q-quantile of a variant's latencies within the last span, and
-// of how many; 0 of 0 when nothing was measured.
-func (t *traffic) quantile(variant string, q float64) (time.Duration, int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	v := t.variants[variant]
-	if v == nil {
-		return 0, 0
-	}
-	var took []time.Duration
-	for _, m := range v.latencies {
-		if time.Since(m.at) <= recent {
-			took = append(took, m.took)
-		}
-	}
-	if len(took) == 0 {
-		return 0, 0
-	}
-	slices.Sort(took)
-	return took[min(int(q*float64(len(took))), len(took)-1)], len(took)
 }

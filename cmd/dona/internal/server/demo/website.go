@@ -1,0 +1,59 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html"
+	"net/http"
+	"time"
+)
+
+const (
+	scriptPath    = "/app.js"
+	savePath      = "/cart"
+	variantHeader = "X-Variant"
+
+	page = `<!doctype html>
+<title>Tea shop</title>
+<h1>Tea shop %s</h1>
+<p>%s</p>
+<form method="post" action="` + savePath + `"><input name="item" value="Green tea"> <button>Save</button></form>
+<script src="` + scriptPath + `"></script>
+`
+)
+
+// Website is one version of the demo's shop: a page, a script and a form. It does not use the SDK.
+type Website struct {
+	Address string
+	Variant string
+	Without string // a path that this version lacks
+}
+
+// Serve serves the website until ctx is done.
+func (site Website) Serve(ctx context.Context) error {
+	server := &http.Server{Addr: site.Address, Handler: site, ReadHeaderTimeout: requestTimeout, IdleTimeout: time.Minute}
+	stop := context.AfterFunc(ctx, func() { _ = server.Close() }) // dona run has drained it
+	defer stop()
+	if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("demo-service: %w", err)
+	}
+	return nil
+}
+
+func (site Website) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set(variantHeader, site.Variant)
+	switch r.URL.Path {
+	case site.Without:
+		http.NotFound(w, r)
+	case "/":
+		fmt.Fprintf(w, page, html.EscapeString(site.Variant), "Your cart is empty.")
+	case scriptPath:
+		w.Header().Set("Content-Type", "text/javascript")
+		fmt.Fprintln(w, `document.querySelector("input").select();`)
+	case savePath:
+		fmt.Fprintf(w, page, html.EscapeString(site.Variant), "In your cart: "+html.EscapeString(r.PostFormValue("item")))
+	default:
+		http.NotFound(w, r)
+	}
+}
