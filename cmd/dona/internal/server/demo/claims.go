@@ -119,7 +119,7 @@ func stoppedByVisitors(reply *donav1.StatusReply, before, after totals) Claim {
 	if err := rolledBack(reply, "404"); err != nil {
 		return Claim{false, err.Error()}
 	}
-	return Claim{after.lostSaves > 0, fmt.Sprintf("%s was ROLLED_BACK; saving returned 404 for %d of the %d visitors in that time",
+	return Claim{after.lostSaves > 0, fmt.Sprintf("%s was ROLLED_BACK; until that took effect, saving returned 404 for %d of the %d visitors",
 		brokenSave, after.lostSaves, after.visitors-before.visitors)}
 }
 

@@ -28,7 +28,7 @@ const (
 	// pluginDowntime delays the restart of the killed plugin until its last result has expired.
 	pluginDowntime = 9 * time.Second
 	// outageRequests is how many requests the visitors send before the killed host is restarted.
-	outageRequests = 200
+	outageRequests = 100
 )
 
 var steps = []uint32{10, 50, 100}
@@ -106,7 +106,7 @@ func (s *stage) releaseBrokenPage(ctx context.Context) error {
 	if err := s.startVersion(brokenPage, scriptPath); err != nil {
 		return err
 	}
-	s.story.tell("the host rehearses: it requests the same pages from both versions, and retries any that differ")
+	s.story.tell("the host rehearses: it requests the same pages from both versions, and retries if they differ")
 	reply, err := s.awaitVerdict(ctx, brokenPage)
 	if err != nil {
 		return err
@@ -164,10 +164,10 @@ func (s *stage) releaseRepaired(ctx context.Context) error {
 	}
 	s.facts.reborn = int(p.GetPid())
 	seen := s.seen.of(reply.GetRollout().GetId())
-	s.story.check(promoted(seen))
 	if reached {
 		s.story.check(held(seen, &s.facts))
 	}
+	s.story.check(promoted(seen))
 	return nil
 }
 
@@ -195,7 +195,7 @@ func (s *stage) awaitVerdict(ctx context.Context, variant string) (*donav1.Statu
 	if err != nil {
 		return nil, err
 	}
-	s.story.tell("%s", reply.GetRollout().GetReason())
+	s.story.quote(reply.GetRollout().GetReason())
 	return reply, nil
 }
 

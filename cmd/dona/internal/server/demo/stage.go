@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,7 +31,8 @@ type stage struct {
 	ports   ports
 	host    *spawn.Child
 	proxy   *spawn.Child
-	version *spawn.Child // the newest dona run
+	version *spawn.Child   // the newest dona run
+	clients []*spawn.Child // the proxy and every dona run, oldest first
 	conn    *grpc.ClientConn
 	control donav1.ControlPlaneClient
 	admin   donav1.HostAdminClient
@@ -114,7 +116,12 @@ func (s *stage) startDona(name string, args ...string) (*spawn.Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.spawn.Start(name, s.options.Self, args, []string{"DONA_HOST=" + s.ports.grpc}, log)
+	child, err := s.spawn.Start(name, s.options.Self, args, []string{"DONA_HOST=" + s.ports.grpc}, log)
+	if err != nil {
+		return nil, err
+	}
+	s.clients = append(s.clients, child)
+	return child, nil
 }
 
 // startVersion releases a version of the website that lacks one path, or none.
@@ -193,8 +200,11 @@ func (s *stage) end(gently bool) (problems []string) {
 			problems = append(problems, err.Error())
 		}
 	}
-	for _, name := range s.spawn.StopAll(stopIn) {
-		problems = append(problems, fmt.Sprintf("%s did not exit within %s and was killed", name, stopIn))
+	// The host stops last, although it was restarted, because the versions drain through it.
+	for _, child := range slices.Backward(append([]*spawn.Child{s.host}, s.clients...)) {
+		if child != nil && child.Stop(stopIn) {
+			problems = append(problems, fmt.Sprintf("%s did not exit within %s and was killed", child.Name(), stopIn))
+		}
 	}
 	s.spawn.Close()
 	if s.conn != nil {

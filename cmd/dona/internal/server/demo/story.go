@@ -2,6 +2,7 @@ package demo
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
@@ -33,6 +34,22 @@ func (s *story) chapter(title string) { s.line("\n" + s.style.Bold(title)) }
 func (s *story) tell(format string, args ...any) {
 	stamp := s.style.Dim(fmt.Sprintf("%4.0f s", s.elapsed().Seconds()))
 	s.line(stamp + "  " + render.Clean(fmt.Sprintf(format, args...)))
+}
+
+// quote prints the host's whole reason, with line breaks between its clauses if it is long.
+func (s *story) quote(reason string) {
+	const width = 100
+	lines := []string{"verdict: "}
+	for i, clause := range strings.SplitAfter(reason, "; ") {
+		if i > 0 && len(lines[len(lines)-1])+len(clause) > width {
+			lines = append(lines, "")
+		}
+		lines[len(lines)-1] += clause
+	}
+	s.tell("%s", strings.TrimSpace(lines[0]))
+	for _, text := range lines[1:] {
+		s.line("        " + render.Clean(strings.TrimSpace(text)))
+	}
 }
 
 // check prints a claim and adds it to the report.
