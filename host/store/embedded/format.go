@@ -175,3 +175,37 @@ func parseHead(rest []byte) (h head, err error) {
 	h.revision, h.reserved, h.clock, h.digest, h.entries = n(0), n(1), int64(n(2)), n(3), n(4)
 	return h, nil
 }
+
+// The rest of format 1, whose buckets are listed at Format. Released hosts have written this
+// data, so keep it compatible. The file has bbolt's format version 2.
+//
+// The head has these parts, with sizes in bytes:
+//
+//	id        16  identifies the data
+//	revision   8  the file's latest transaction
+//	reserved   8  the highest revision that may have been issued
+//	clock      8  the store's time at the last write, in Unix nanoseconds
+//	digest     8  the sum, modulo 2^64, of the mixed checksums of the entries
+//	entries    8  the number of records, index entries and log entries
+//
+// On open, the store starts above reserved and reserves another 2^20, so a crash never repeats
+// a revision. The clock never goes back on reopening.
+//
+// A checksum is the CRC-32C of the entry's kind (r for a record, i for an index entry, l for a
+// log entry, h for the head), the length of its key (2), its key and the rest of its value.
+// The digest and the count detect missing or duplicate entries. A checksum is mixed as follows:
+//
+//	x = kind<<32 | checksum
+//	x = (x ^ x>>31) * 0x9e3779b97f4a7c15
+//	x = (x ^ x>>29) * 0xbf58476d1ce4e5b9
+//	x = x ^ x>>32
+//
+// A log's entries are numbered from 1 without gaps. The first ones may have been trimmed, but
+// never the newest.
+//
+// store.checkpoint is a checksum of kind c, followed by JSON with the logs' ranges and digest,
+// and an unreferenced page of store.db that lists the free pages.
+//
+// In a backup, the line "dodona archive 1" at offset 512 of both meta pages announces the audit
+// archive, so that truncation is detected. A restore adds 2^32 to the revision, so that those
+// issued after the backup are not issued again, and clients accept the restored state as newer.

@@ -6,11 +6,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Format is the number of the layout that this program writes, see
-// docs/reference/formats.md. A record's value follows its version (8 bytes, big-endian).
-// A log entry has the stream ID <sequence>-0 and its payload in the field p, and the hash
-// heads has each log's newest sequence number. The Lua scripts and the type found
-// describe the fields of the generation record.
+// Format is the version of the layout that this program writes. doc.go specifies it.
 const Format = 1
 
 // jump is what a new master or generation adds to the revision: more than any

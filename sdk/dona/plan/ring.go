@@ -115,3 +115,21 @@ func (k *Picker) hashed(key uint64, tried []string) int {
 	r.count(k.slots)
 	return k.least(tried)
 }
+
+// All clients of a deployment must map keys to candidates alike, in any language and release.
+// Keys map to 2^17 places, which the manual calls slots. Each candidate claims places in a
+// sequence determined by its ID, at a rate proportional to its weight. Integer arithmetic is
+// modulo 2^64, and g is 0x9e3779b97f4a7c15.
+//
+//	mix(h):    h ^= h>>33; h *= 0xff51afd7ed558ccd; h ^= h>>33; h *= 0xc4ceb9fe1a85ec53; h ^= h>>33
+//	key(text): mix(FNV-1a-64(UTF-8(text))), or 1 if that is 0
+//
+// The rules are:
+//
+//   - Claim i (from 0) of a candidate is for place mix(~key(id) + i*g) >> 47, at time
+//     (i + f) / weight. Here f is (mix(key(id)) >> 11) / 2^53, and weight is its share in the plan.
+//   - The earliest claim wins the place. Times are compared by the upper 48 bits of their
+//     float64 representation, and the smaller key(id) wins a tie.
+//   - Attempt n (from 0) for key k uses place mix(k + n*g) >> 47. An empty string counts as no key.
+//   - If the candidate is full (see ring) or was already tried, the next attempt follows. After
+//     16 attempts, the candidate with the lowest load relative to its weight is used.

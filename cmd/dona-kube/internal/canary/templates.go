@@ -7,7 +7,7 @@ import (
 
 const (
 	// templatesPrefix and a Deployment's UID name the annotation of the ConfigMap that lists its
-	// stable templates. They outlive their ReplicaSets, which revisionHistoryLimit may delete.
+	// stable templates by hash, oldest first. They outlive their ReplicaSets, which revisionHistoryLimit may delete.
 	templatesPrefix = "stable-templates.dodona/"
 	// maxEarlierTemplates is how far back a return is recognized without a ReplicaSet. Helm keeps
 	// as many revisions by default.

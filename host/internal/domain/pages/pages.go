@@ -39,7 +39,8 @@ func load(tx store.ReadTx, service string) (*statev1.RememberedPages, error) {
 }
 
 // Remember adds the visits of valid pages, and forgets expired pages and the least important ones
-// beyond the limit. A site without visitors therefore keeps its pages.
+// beyond the limit. A site without visitors therefore keeps its pages. The list prefers different
+// routes, then more client addresses, then recent visits.
 func Remember(tx store.Tx, service string, reported []*donav1.Page, now time.Time) error {
 	reported = slices.DeleteFunc(slices.Clone(reported), func(p *donav1.Page) bool { return !valid(p) })
 	if len(reported) == 0 {
