@@ -89,6 +89,9 @@ func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root.CompletionOptions.DisableDefaultCmd = true
 	a.AddFlags(root.PersistentFlags())
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if left := cmd.Flags().Args(); cmd.HasSubCommands() && len(left) > 0 {
+			return cliapp.UnknownCommand(cmd, left[0])
+		}
 		return cliapp.Usagef("%s; see %s --help", flagError(err), cmd.CommandPath())
 	})
 	root.SetHelpCommand(helpCommand())

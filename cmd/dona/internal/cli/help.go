@@ -15,10 +15,10 @@ const helpWidth = 100
 const rootExample = `  # Start a host (the control plane), a proxy and the first version.
   dona-host --dev &
   dona proxy --listen 127.0.0.1:8080 --service web --sticky --no-via &
-  dona run web --variant v1 -- python3 -m http.server -b 127.0.0.1 {port} &
+  dona run web --variant v1 --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
 
-  # While requests reach the proxy, release the next version and wait for the result.
-  dona run web --variant v2 -- python3 -m http.server -b 127.0.0.1 {port} &
+  # Once v1 serves, release the next version. --rehearse compares its pages before visitors see them.
+  dona run web --variant v2 --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
   dona rollout watch web --variant v2`
 
 const exitCodeHelp = `Exit codes: 0 success, 1 operation failed, 2 invalid command line,

@@ -16,7 +16,11 @@ func Group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	g.AddCommand(commands...)
 	g.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			return Usagef("%s requires a command; see %s --help", cmd.CommandPath(), cmd.CommandPath())
+			problem := "requires a command"
+			if advice := adviceFor(cmd, ""); advice != "" {
+				problem += "; " + advice
+			}
+			return Usagef("%s %s; see %[1]s --help", cmd.CommandPath(), problem)
 		}
 		return UnknownCommand(cmd, args[0])
 	}
@@ -26,7 +30,9 @@ func Group(use, short string, commands ...*cobra.Command) *cobra.Command {
 // UnknownCommand returns the usage error for a subcommand that cmd does not have.
 func UnknownCommand(cmd *cobra.Command, name string) error {
 	hint := ""
-	if near := cmd.SuggestionsFor(name); len(near) > 0 {
+	if advice := adviceFor(cmd, name); advice != "" {
+		hint = "; " + advice
+	} else if near := cmd.SuggestionsFor(name); len(near) > 0 {
 		hint = fmt.Sprintf(": did you mean %s?", strings.Join(near, " or "))
 	}
 	return Usagef("%s has no command %s%s; see %s --help", cmd.CommandPath(), limits.Quote(name), hint, cmd.CommandPath())
