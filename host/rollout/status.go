@@ -91,7 +91,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		st.Alarm += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
 	}
 	for i, q := range s.Plan.Queries {
-		st.Analysis = append(st.Analysis, shown(r, s, i, q, tx.Now()))
+		st.Analysis = append(st.Analysis, shown(r, s, e, i, q, tx.Now()))
 	}
 	if check, short := s.capacityCheck(e); short && s.deferred == 0 && (check.Verdict != Pass || s.capacity.expired) {
 		st.Analysis = append(st.Analysis, check.proto())
@@ -123,11 +123,17 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 }
 
 // shown is a query's newest check as the record has it, aged to now.
-func shown(r *statev1.Rollout, s State, i int, q Query, now time.Time) *donav1.AnalysisResult {
+func shown(r *statev1.Rollout, s State, e Evidence, i int, q Query, now time.Time) *donav1.AnalysisResult {
 	if i >= len(r.GetAnalysis()) || i >= len(r.GetAnalysisBeganMs()) {
 		c := Check{Name: q.Name, Provider: q.Provider, Detail: "not measured yet", advisory: q.advisory}
 		if q.gatesTraffic() && !s.gated() {
 			c = c.with(Pass, "applies only before the first step")
+			// A new step clears the record's checks, but the result from before the first one remains.
+			if i < len(e.Results) {
+				if result := q.judge(e.Results[i], s.ID, s.Step, now); result.Verdict == Pass {
+					c.Detail = result.Detail
+				}
+			}
 		}
 		return bounded(c.proto(), q)
 	}

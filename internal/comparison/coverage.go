@@ -15,7 +15,7 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 	if a.Compared == 0 {
 		return "no requests were compared with " + stableName + describeUntested(c)
 	}
-	text := fmt.Sprintf("no worse than %s in %d requests", stableName, a.Compared)
+	text := fmt.Sprintf("no worse than %s in %s", stableName, plural(a.Compared, "request", "requests"))
 	stable := max(meanRate(c.GetAll().GetStable(), classify.Failure), meanRate(c.GetUnidentified().GetStable(), classify.Failure))
 	canary := max(meanRate(c.GetAll().GetCanary(), classify.Failure), meanRate(c.GetUnidentified().GetCanary(), classify.Failure))
 	background := min(stable, canary) // failures that the canary has repaired hide none of its own
