@@ -10,6 +10,7 @@ package cliapp
 import (
 	"io"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -35,6 +36,7 @@ type App struct {
 	CAFile       string
 	apiTokenFile string
 
+	screenMu sync.Mutex        // a watch may Draw from a timer while its stream calls Note
 	queues   []*logqueue.Queue // behind Stdout and Stderr in a long-running command
 	wrote    bool              // stdout is not empty
 	writeErr error             // first error of cobra's writes to stdout

@@ -116,6 +116,8 @@ func (r recordingWriter) Write(p []byte) (int, error) {
 
 // Draw replaces the previous block on a terminal, and appends to other output.
 func (a *App) Draw(block []string) error {
+	a.screenMu.Lock()
+	defer a.screenMu.Unlock()
 	if !a.Screen.Live() {
 		block = append(block, "")
 	}
@@ -125,6 +127,8 @@ func (a *App) Draw(block []string) error {
 
 // Note writes a message to stderr, and keeps the last drawn block on the screen.
 func (a *App) Note(text string) {
+	a.screenMu.Lock()
+	defer a.screenMu.Unlock()
 	a.Screen.Keep()
 	_, _ = io.WriteString(a.Stderr, "dona: "+text+"\n") // best effort
 }

@@ -99,6 +99,7 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 		case a.GetVerdict() == donav1.Verdict_VERDICT_PASS || Ended(st.GetState()):
 		case gate && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && !notMeasured.MatchString(a.GetDetail()):
 			out = append(out, Clean(a.GetDetail()))
+		case st.GetState() == donav1.RolloutStatus_STATE_PENDING && strings.Contains(st.GetReason(), a.GetName()+" ("): // the reason follows
 		case a.GetRunningSinceUnix() > 0:
 			out = append(out, checkName(a)+" running since "+time.Unix(a.GetRunningSinceUnix(), 0).Format(time.TimeOnly))
 		case st.GetState() == donav1.RolloutStatus_STATE_HOLDING && !a.GetAdvisory(),
@@ -115,17 +116,13 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 	return out
 }
 
-// stepClause is the part of a reason that repeats the step and its timer.
-var stepClause = regexp.MustCompile(`(^|; )step \d+ of \d+[^;]*`)
-
 // extraReason returns the part of a rollout's reason that Brief does not already show.
 func extraReason(st *donav1.RolloutStatus) string {
-	reason := st.GetReason()
+	reason := shortReason(st)
 	for _, a := range st.GetAnalysis() {
 		if strings.HasPrefix(a.GetName()+": "+a.GetDetail(), reason) {
 			return ""
 		}
-		reason = strings.Replace(reason, fmt.Sprintf("; %s: %s %s", a.GetName(), Verdict(a.GetVerdict()), a.GetDetail()), "", 1)
 		if a.GetVerdict() == donav1.Verdict_VERDICT_BREACH {
 			reason = strings.TrimPrefix(reason, a.GetName()+": "+a.GetDetail())
 		}
@@ -133,7 +130,7 @@ func extraReason(st *donav1.RolloutStatus) string {
 	if st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING {
 		return ""
 	}
-	return Clean(strings.TrimLeft(stepClause.ReplaceAllString(reason, ""), "; "))
+	return Clean(withoutStep(reason))
 }
 
 // CurrentRollout returns the rollout that explains a variant's state, or nil.

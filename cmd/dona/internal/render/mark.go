@@ -39,10 +39,7 @@ func Mark(r Rollout) string {
 }
 
 func variantMark(v *donav1.VariantStatus, line string) string {
-	switch {
-	case v.GetState() == donav1.VariantStatus_STATE_UNKNOWN, strings.HasSuffix(line, "its rollout has not started yet"):
-		return startupStage
-	case v.GetState() == donav1.VariantStatus_STATE_HELD:
+	if v.GetState() == donav1.VariantStatus_STATE_UNKNOWN || v.GetState() == donav1.VariantStatus_STATE_HELD {
 		return startupStage + gist(line)
 	}
 	return v.GetState().String() + "\n" + gist(line)

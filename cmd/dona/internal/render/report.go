@@ -71,7 +71,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	st := d.GetStatus()
 	r := &report{}
 	r.title = fmt.Sprintf("%s %s -> %s: %s", quote(st.GetService()), quote(st.GetStableVariant()), quote(st.GetCanaryVariant()), State(st.GetState()))
-	r.fact("Reason", quote(st.GetReason()))
+	r.fact("Reason", quote(withoutAcceptAdvice(st, shortReason(st))))
 	r.fact("Warning", quote(attention(st)))
 	r.fact("Difference", quote(st.GetDifference()))
 	r.fact("Not compared", quote(strings.Join(d.GetComparison().GetAccepted(), ", ")))
@@ -79,6 +79,13 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	r.fact("Time", timeLeft(st))
 	if end := d.GetEndedUnixMs(); end > 0 {
 		r.fact("Duration", time.UnixMilli(end).Sub(time.UnixMilli(d.GetStartedUnixMs())).Round(time.Second).String())
+	}
+	if d.GetCurrent() {
+		r.fact("Bake", quote(st.GetBake().GetSummary()))
+		r.fact("Next", nextAction(st, quote))
+	}
+	if failedAfterPromotion(st) {
+		return r
 	}
 
 	traffic := &table{right: columns(2, 3)}
@@ -97,16 +104,27 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 		compareRows(traffic, "First request after canary", c.GetAfterCanary())
 	}
 	if len(traffic.rows) == 1 {
-		r.fact("Traffic", "no requests were recorded")
+		r.fact("Traffic", "no requests were recorded during the rollout")
 	}
 	checks := &table{}
 	checks.add("Check", "Result", "Detail")
-	for _, a := range st.GetAnalysis() {
-		checks.add(quote(checkName(a)), Verdict(a.GetVerdict()), quote(a.GetDetail()))
+	for _, a := range applicableChecks(st) {
+		checks.add(quote(checkName(a)), checkResult(st, a), quote(checkDetail(st, a)))
 	}
 	tables := []*table{traffic, failedRoutesTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
 	r.tables = slices.DeleteFunc(tables, func(t *table) bool { return len(t.rows) == 1 })
 	return r
+}
+
+// nextAction is what a user can do after the service's latest rollout has ended.
+func nextAction(st *donav1.RolloutStatus, quote func(string) string) string {
+	switch st.GetState() {
+	case donav1.RolloutStatus_STATE_ROLLED_BACK:
+		return "release a fix under a new name; to try this version again, first run: " + quote("dona rollout lift "+st.GetService()+" "+st.GetCanaryVariant())
+	case donav1.RolloutStatus_STATE_PROMOTED:
+		return "if you need to go back, run: " + quote("dona rollout rollback "+st.GetService())
+	}
+	return ""
 }
 
 func failedRoutesTable(c *donav1.Comparison, quote func(string) string) *table {

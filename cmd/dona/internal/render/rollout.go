@@ -130,10 +130,11 @@ func (s Style) Block(r Rollout) []string {
 	if names := s.quarantined(r); names != "" {
 		out = append(out, "  quarantined  "+names+s.Dim("  (receives no requests until the quarantine is lifted)"))
 	}
-	// In a step the reason repeats the checks and the dwell; it is left out where
-	// both are shown in full.
-	if st.GetReason() != "" && !(explained(st) && r.StepDwell > 0) {
-		out = append(out, "  reason   "+Clean(st.GetReason()))
+	if reason := blockReason(r); reason != "" {
+		out = append(out, "  reason   "+Clean(reason))
+	}
+	if advice := ReportAdvice(st); advice != "" {
+		out = append(out, "  next     "+advice)
 	}
 	return out
 }
@@ -227,47 +228,14 @@ func dwell(st *donav1.RolloutStatus, step time.Duration) string {
 	return fmt.Sprintf("%s of %s, %s left", Seconds(served), Seconds(step), Seconds(step-served))
 }
 
-func (s Style) checks(st *donav1.RolloutStatus) []string {
-	t := &table{indent: "           "}
-	t.paint = func(row, col int) string {
-		if col == 0 {
-			return verdictColor(st.GetAnalysis()[row-1].GetVerdict())
-		}
-		return ""
+// blockReason omits what the rows of the checks and of the elapsed time show in full.
+func blockReason(r Rollout) string {
+	st := r.Status
+	knowsDuration := r.StepDwell > 0 || scheduled(st, int(st.GetStepIndex())).GetSeconds() > 0
+	if explained(st) && knowsDuration {
+		return withoutStep(shortReason(st))
 	}
-	t.add("", "", "")
-	for _, a := range st.GetAnalysis() {
-		detail := a.GetDetail()
-		if host := a.GetHostId(); a.GetVerdict() != donav1.Verdict_VERDICT_PASS && !strings.Contains(detail, host) {
-			detail += " [host " + host + "]"
-		}
-		if since := a.GetRunningSinceUnix(); since > 0 {
-			detail += " [running since " + time.Unix(since, 0).Format(time.TimeOnly) + "]"
-		}
-		t.add(Verdict(a.GetVerdict()), checkName(a), Clean(detail))
-	}
-	lines := t.lines(s)[1:]
-	if len(lines) == 0 {
-		lines = []string{fmt.Sprintf("           requests: %d, errors: %d", st.GetCanaryRequests(), st.GetCanaryErrors())}
-	}
-	lines[0] = "  checks   " + strings.TrimPrefix(lines[0], t.indent)
-	return lines
-}
-
-// missingNow lists what a step still waits for.
-func missingNow(st *donav1.RolloutStatus) []string {
-	var out []string
-	gate := false
-	for _, a := range st.GetAnalysis() {
-		if v := a.GetVerdict(); v != donav1.Verdict_VERDICT_PASS && v != donav1.Verdict_VERDICT_BREACH && !a.GetAdvisory() {
-			out = append(out, Clean(a.GetName()))
-			gate = gate || strings.Contains(a.GetDetail(), "requests")
-		}
-	}
-	if n := st.GetRequestsNeeded(); n > 0 && !gate {
-		out = append(out, count(int(n), "more request"))
-	}
-	return out
+	return shortReason(st)
 }
 
 // explained reports whether the checks alone say why a rollout is where it is.

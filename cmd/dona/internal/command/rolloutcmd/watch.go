@@ -22,6 +22,8 @@ type watcher struct {
 	exitOnApproval bool
 	printed        render.Printed
 	warned         render.Warned
+	start          quietStart
+	rehearsed      string          // ID of the rollout whose rehearsal has been printed
 	shownScripts   map[string]bool // by rollout, check and verdict
 }
 
@@ -83,7 +85,10 @@ func Watch(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.
 }
 
 func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration time.Duration) error {
+	defer w.start.reveal()
 	return w.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
+		w.start.Lock()
+		defer w.start.Unlock()
 		st := reply.GetRollout()
 		if st == nil {
 			return true, noRollout(service)
@@ -96,7 +101,7 @@ func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration 
 		}
 		view := render.RolloutOf(reply)
 		view.StepDwell = stepDuration
-		err := w.show(st, view, render.Line(view), render.Mark(view))
+		err := w.show(st, view, render.Line(view), render.Mark(view), render.StartingLine(st))
 		w.showScripts(c, st)
 		switch {
 		case err != nil || st.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
@@ -116,19 +121,20 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 		return err
 	}
 	defer c.Close()
+	defer w.start.reveal()
 	var warned bool
 	return c.WatchVariant(service, variant, func(v *donav1.VariantStatus) (bool, error) {
+		w.start.Lock()
+		defer w.start.Unlock()
 		line, mark := render.VariantLine(v)
 		rollout := render.CurrentRollout(v)
-		err := w.show(v, render.Rollout{Status: rollout}, line, mark)
+		err := w.show(v, render.Rollout{Status: rollout}, line, mark, render.VariantStartingLine(v))
 		w.showScripts(c, rollout)
 		switch {
 		case err != nil:
 			return true, err
 		case render.Rejected(v):
-			w.warnAboutSharedEnv(service, variant)
-			adviseAccepting(w.App, v.GetRollout())
-			return true, cliapp.Failf("ENDED", "%s: %s was not released: %s", service, variant, cmp.Or(v.GetReason(), rollout.GetReason()))
+			return true, w.explainRejection(v)
 		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_PROMOTED:
 			if v.GetState() != donav1.VariantStatus_STATE_SERVING {
 				w.Note(fmt.Sprintf("%s: %s was promoted, but has since been replaced; %s", service, variant, render.GoBack(v)))
@@ -142,6 +148,21 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 		}
 		return false, w.checkApproval(rollout)
 	})
+}
+
+// explainRejection prints what to do about a variant that was not released, and returns the error.
+func (w *watcher) explainRejection(v *donav1.VariantStatus) error {
+	rollout := render.CurrentRollout(v)
+	w.warnAboutSharedEnv(v.GetService(), v.GetVariant())
+	adviseAccepting(w.App, v.GetRollout())
+	cause := render.RejectionCause(v)
+	switch advice := render.ReportAdvice(rollout); {
+	case w.JSON:
+		cause = cmp.Or(v.GetReason(), rollout.GetReason())
+	case advice != "" && !w.Screen.Live(): // on a terminal, the block has it
+		w.Note(advice)
+	}
+	return cliapp.Failf("ENDED", "%s: %s was not released: %s", v.GetService(), v.GetVariant(), cause)
 }
 
 func (w *watcher) warnAboutSharedEnv(service, rolledBack string) {
@@ -162,21 +183,45 @@ func warnAboutRollout(a *cliapp.App, warned *render.Warned, st *donav1.RolloutSt
 }
 
 // show prints one status: message with --json, view on a terminal, and otherwise line unless
-// it repeats an earlier one.
-func (w *watcher) show(message proto.Message, view render.Rollout, line, mark string) error {
+// it repeats an earlier one. During a normal start, starting is set, and replaces view and line.
+func (w *watcher) show(message proto.Message, view render.Rollout, line, mark, starting string) error {
 	if st := view.Status; st != nil {
 		st.Warnings = append(st.Warnings, sharedenv.LostSettings(st)...)
 	}
 	warnAboutRollout(w.App, &w.warned, view.Status)
+	w.start.withheld = nil
 	switch {
 	case w.JSON:
 		return w.PrintProto(message)
-	case w.Screen.Live() && view.Status != nil:
+	case starting == "" || w.start.overdue:
+		return w.showText(view, line, mark)
+	}
+	first := w.start.withhold(func() error { return w.showText(view, line, mark) })
+	if first || w.Screen.Live() {
+		return w.printEvent(starting)
+	}
+	return nil
+}
+
+func (w *watcher) showText(view render.Rollout, line, mark string) error {
+	if w.Screen.Live() && view.Status != nil {
 		return w.Draw(w.Style().Block(view))
-	case w.Screen.Live():
+	}
+	if result := render.RehearsalLine(view.Status); result != "" && w.rehearsed != view.Status.GetId() {
+		w.rehearsed = view.Status.GetId()
+		if err := w.printEvent(result); err != nil {
+			return err
+		}
+	}
+	if w.Screen.Live() || w.printed.Add(mark) {
+		return w.printEvent(line)
+	}
+	return nil
+}
+
+func (w *watcher) printEvent(line string) error {
+	if w.Screen.Live() {
 		return w.Draw([]string{line})
-	case !w.printed.Add(mark):
-		return nil
 	}
 	return w.PrintLines(time.Now().Format(time.TimeOnly) + " " + line)
 }
