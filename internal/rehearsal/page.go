@@ -54,6 +54,7 @@ type page struct {
 
 	reference *view // stable's latest response that the canary can be compared with
 	matched   bool  // an endpoint of the canary responds like reference, even if with a login page
+	accepted  bool  // it matches only because a difference is accepted
 	uneven    bool  // another endpoint does not
 	approved  *view // the canary's response, if the browser has found that it matches
 }

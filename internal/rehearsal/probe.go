@@ -185,6 +185,9 @@ func (r *run) match(t *probe, canary *view) {
 		p.outcome, p.cause = works, ""
 	}
 	p.matched = true
+	if len(r.accepted) > 0 && firstLoss(p.reference, canary, func(string) bool { return false }) != nil {
+		p.accepted = true
+	}
 	r.close(t)
 	if canary.isRendered() {
 		p.approved = canary

@@ -24,6 +24,7 @@ type Result struct {
 	Differences []Difference
 	Accept      []string // covers all Differences
 	Working     []string
+	Accepted    []string // the part of Working that has an accepted difference
 	NotCompared []string // the public ones of the untested pages
 	Causes      []string // of all untested pages, such as "3: login required"
 	Notes       []string
@@ -42,6 +43,9 @@ func (r *run) result(ctx context.Context, reply *pluginv1.EvaluateReply) *Result
 		if p.isPublic() {
 			result.NotCompared = append(result.NotCompared, r.nameOf(p))
 		}
+	}
+	for _, p := range r.pagesWhere(func(p *page) bool { return p.outcome == works && p.accepted }) {
+		result.Accepted = append(result.Accepted, r.nameOf(p))
 	}
 	differing := r.pagesWhere(isDifferent)
 	pictures := 0

@@ -63,7 +63,10 @@ func TestCompare(t *testing.T) {
 	}
 
 	file := s.Write("web.yaml", "service: web\nrollout:\n  auto: true\n  accept:\n    - "+result.Accept[0])
-	compare(withBrowser, 0, "No difference on 2 pages, compared with a browser.", "-f", file)
+	output = compare(withBrowser, 0, "No difference on 2 pages, compared with a browser.", "-f", file)
+	if !strings.Contains(output, "works     /\naccepted  /products\n") {
+		t.Errorf("the accepted page is not marked:\n%s", output)
+	}
 	compare(noBrowser, 0, "neither Chromium nor Chrome is installed, so the pages' scripts are not run")
 	compare(noBrowser, 1, "name one with --browser", "--explore", "browser")
 	compare(noBrowser, 11, "Nothing was compared", "--exclude", "/")

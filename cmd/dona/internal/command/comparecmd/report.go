@@ -96,7 +96,8 @@ func (r *result) writeReport(a *cliapp.App, path string) error {
 	d.addList("Entries for the accept list, if the differences are intended", r.Accept)
 	d.addList("Notes", r.Notes)
 	d.addList("Untested pages ("+strings.Join(r.Causes, ", ")+")", r.NotCompared)
-	d.addList("Pages that work", r.Working)
+	d.addList("Pages with an accepted difference", r.accepted)
+	d.addList("Pages that work", r.unchanged())
 	if err := os.WriteFile(path, []byte(d.String()), 0o644); err != nil {
 		return a.FailAfterResultf("OUTPUT", "cannot write the report: %v", err)
 	}

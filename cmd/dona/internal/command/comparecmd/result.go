@@ -33,6 +33,8 @@ type result struct {
 	NotCompared []string     `json:"not_compared"`
 	Causes      []string     `json:"untested"`
 	Notes       []string     `json:"notes"`
+
+	accepted []string // part of Working
 }
 
 type difference struct {
@@ -50,7 +52,7 @@ func resultOf(v *versions, mode string, found *rehearsal.Result) *result {
 	r := &result{
 		Outcome: same, Detail: reply.Detail, Old: origin(oldVersion), New: origin(newVersion), Explore: mode, Differences: []difference{},
 		Accept: nonNil(found.Accept), Working: nonNil(found.Working), NotCompared: nonNil(found.NotCompared),
-		Causes: nonNil(found.Causes), Notes: nonNil(found.Notes),
+		Causes: nonNil(found.Causes), Notes: nonNil(found.Notes), accepted: found.Accepted,
 	}
 	for _, d := range found.Differences {
 		r.Differences = append(r.Differences, difference(d))
@@ -75,7 +77,12 @@ func resultOf(v *versions, mode string, found *rehearsal.Result) *result {
 	return r
 }
 
-// summary is the result in one sentence.
+// unchanged returns the pages that work without an accepted difference.
+func (r *result) unchanged() []string {
+	return slices.DeleteFunc(slices.Clone(r.Working), func(page string) bool { return slices.Contains(r.accepted, page) })
+}
+
+// summary is the result in one line.
 func (r *result) summary() string {
 	method := "without a browser"
 	if r.Explore == explore.Browser {
@@ -83,7 +90,11 @@ func (r *result) summary() string {
 	}
 	switch r.Outcome {
 	case same:
-		return fmt.Sprintf("No difference on %s, compared %s.", count(len(r.Working), "page"), method)
+		text := fmt.Sprintf("No difference on %s, compared %s.", count(len(r.Working), "page"), method)
+		if len(r.accepted) > 0 {
+			text += fmt.Sprintf(" Accepted differences on %s were ignored.", count(len(r.accepted), "page"))
+		}
+		return text
 	case differs:
 		return fmt.Sprintf("Found %s, compared %s.", count(len(r.Differences), "difference"), method)
 	case nothingCompared:
@@ -106,7 +117,8 @@ func (r *result) print(a *cliapp.App) error {
 			lines = append(lines, fmt.Sprintf("%-9s %s", label, render.Clean(text)))
 		}
 	}
-	add("works", slices.Sorted(slices.Values(r.Working))...)
+	add("works", slices.Sorted(slices.Values(r.unchanged()))...)
+	add("accepted", r.accepted...)
 	add("untested", r.NotCompared...)
 	if len(r.Causes) > 0 {
 		add("", "("+strings.Join(r.Causes, ", ")+")")
