@@ -75,7 +75,7 @@ dist-quick:
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 
 .PHONY: run
-run: build ## run the canary demo: one promotion and one rollback
+run: build ## run the demo: two broken versions of a website are stopped, and a good one is promoted
 	@$(BIN)/dona demo
 
 .PHONY: demo
