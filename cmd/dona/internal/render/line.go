@@ -33,41 +33,27 @@ func timeLeft(st *donav1.RolloutStatus) string {
 }
 
 func untimedLine(r Rollout) string {
-	parts := []string{Clean(r.Status.GetService()) + " " + Brief(r, true), extraReason(r.Status), attention(r.Status)}
+	parts := []string{Clean(r.Status.GetService()) + " " + Brief(r), extraReason(r.Status), attention(r.Status)}
 	if Ended(r.Status.GetState()) {
 		parts = append(parts, Clean(r.Status.GetBake().GetSummary()))
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }
 
-// Brief describes a rollout's state and step, and the verdicts of all checks. With details, it
-// describes only the checks that need attention instead.
-func Brief(r Rollout, details bool) string {
+// Brief describes a rollout's state and step, and the checks that need attention.
+func Brief(r Rollout) string {
 	st := r.Status
 	text := fmt.Sprintf("%s -> %s %s", Clean(st.GetStableVariant()), Clean(st.GetCanaryVariant()), State(st.GetState()))
 	if n := len(st.GetSteps()); n > 0 && !Ended(st.GetState()) && begun(st) {
 		text += fmt.Sprintf(" step %d/%d at %g %%", st.GetStepIndex()+1, n, stepPercent(st, int(st.GetStepIndex()), st.GetStepPercent()))
 	}
-	checks := verdicts(st)
-	if details {
-		checks = notableChecks(st)
-	}
-	if len(checks) > 0 {
+	if checks := notableChecks(st); len(checks) > 0 {
 		text += ": " + strings.Join(checks, ", ")
 	}
 	if slices.Contains(r.Quarantined, st.GetCanaryVariant()) {
 		text += "; quarantined: " + Clean(st.GetCanaryVariant())
 	}
 	return text
-}
-
-func verdicts(st *donav1.RolloutStatus) (out []string) {
-	for _, a := range st.GetAnalysis() {
-		if verdict := Verdict(a.GetVerdict()); st.GetState() != donav1.RolloutStatus_STATE_PENDING && (!Ended(st.GetState()) || verdict != "MISSING") {
-			out = append(out, checkName(a)+" "+verdict)
-		}
-	}
-	return out
 }
 
 func checkName(a *donav1.AnalysisResult) string {

@@ -43,7 +43,7 @@ func TestGolden(t *testing.T) {
 				case "line":
 					lines = []string{render.Line(r)}
 				case "brief":
-					lines = []string{render.Brief(r, false)}
+					lines = []string{render.Brief(r)}
 				default:
 					lines = style.Block(r)
 				}

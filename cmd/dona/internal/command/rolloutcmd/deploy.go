@@ -227,7 +227,7 @@ func showDeployment(a *cliapp.App, reply *donav1.StatusReply, d *donav1.Deployme
 	}
 	line, m := render.DeploymentLine(service, d), render.DeploymentMark(d)
 	if shifting {
-		line, m = line+"; "+render.Brief(view, true), m+render.Mark(view)
+		line, m = line+"; "+render.Brief(view), m+render.Mark(view)
 	}
 	if m == *mark {
 		return nil
