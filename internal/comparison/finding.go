@@ -216,7 +216,9 @@ func (f finding) recurs() bool {
 		return false
 	}
 	if f.kind == onlyFailed { // a draw gives its clients a turn on stable, and others one on the canary
-		return f.failed.GetFailures() >= doubtFailures
+		// After one or two failures, all regular users of the route may be on stable.
+		usedOnStable := f.failed.GetStableSuccesses() >= provingFailures
+		return f.failed.GetFailures() >= doubtFailures || usedOnStable
 	}
 	return f.kind == afterMoves || affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
 }

@@ -84,6 +84,42 @@ func TestFewUsersProveABrokenRoute(t *testing.T) {
 	}
 }
 
+// After one failed save, the only user who still saves is on stable.
+func TestSuspectedRouteIsTriedAgain(t *testing.T) {
+	const everyone, nobody = -1, -2
+	for _, broken := range []bool{true, false} {
+		var writer atomic.Int64
+		writer.Store(everyone)
+		site := team(6, 6, func(x *exchange) {
+			if x.canary && x.path == savePath {
+				first := writer.CompareAndSwap(everyone, nobody)
+				x.failIf(first || broken)
+			}
+			if !x.canary && x.elapsed > 4*time.Minute {
+				writer.CompareAndSwap(nobody, int64(x.client))
+			}
+		})
+		user := site.rewrite
+		site.rewrite = func(r *request, page string, random *rand.Rand) {
+			user(r, page, random)
+			switch writer.Load() {
+			case everyone:
+			case int64(r.client):
+				r.method, r.path = http.MethodPost, savePath
+			default:
+				r.method, r.path = http.MethodGet, "/"
+			}
+		}
+		smallSite(site, 1).run(t, func(_ *testing.T, s *simulation) {
+			if broken {
+				s.expect(20*time.Minute, rolledBack, `^POST .* failed \(500\)`)
+			} else {
+				s.expect(20*time.Minute, promoted, "")
+			}
+		})
+	}
+}
+
 func TestAcceptAPrivateRoute(t *testing.T) {
 	for _, path := range []string{savePath, "/?page_id=7"} {
 		smallSite(team(3, 3, breaks(path, 404, new(atomic.Int64))), 1).run(t, func(t *testing.T, s *simulation) {
