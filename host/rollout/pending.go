@@ -50,8 +50,11 @@ func (s State) blockers(queries []Check, e Evidence) (blockers []Check) {
 
 // waitingFor explains why the first step has not begun.
 func (s State) waitingFor(queries []Check, e Evidence) string {
-	if blockers := s.blockers(queries, e); e.Endpoints > 0 && len(blockers) > 0 {
+	switch blockers := s.blockers(queries, e); {
+	case e.Endpoints > 0 && len(blockers) > 0:
 		return "waiting for " + text.Clip(listMissing(blockers), maxReason) + e.fleet.CrashNote()
+	case e.Endpoints > 0 && s.gated(): // the checks have passed since the last tick
+		return "the first step is about to begin"
 	}
 	return s.Reason + e.fleet.StartupNote() + e.fleet.CrashNote()
 }
