@@ -52,6 +52,9 @@ func TestLikelihoodRatioHasMeanOne(t *testing.T) {
 }
 
 func TestMillionClientsAndPaths(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
 	r, random := NewRecorder(nil), rand.New(rand.NewPCG(1, 1))
 	for range 20 {
 		r.Add([]Call{call(random.Uint32(), "GET /cart", classify.None)}, start)
