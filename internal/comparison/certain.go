@@ -130,11 +130,14 @@ func rejectionConcern(f *donav1.FailedRoute) Concern {
 	neverOnStable := f.GetStableFailures() == 0 && f.GetStableSuccesses() >= provingFailures
 	// Some applications return 400 for an invalid form, so one client proves nothing.
 	malformedWrite := f.GetCode() == "400" && isWrite(classify.Method(f.GetRoute()))
-	newlyMalformed := malformedWrite && neverOnStable && f.GetRegressedClients() > 1
+	newlyMalformed := malformedWrite && neverOnStable && f.GetRegressedClients() > 0
+	tooFew := own < provingFailures || own == provingFailures && f.GetClients() == 1
 	switch {
+	case newlyMalformed && own >= doubtFailures && tooFew: // a new draw can find a second client in time
+		return Possible
 	case own < provingFailures:
 		return NoConcern
-	case own > provingFailures && newlyMalformed:
+	case own > provingFailures && newlyMalformed && f.GetRegressedClients() > 1:
 		return Proven
 	case f.GetRegressedFailures() >= provingFailures && !mayBeBlocked:
 		return Proven

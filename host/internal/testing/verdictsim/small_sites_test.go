@@ -63,6 +63,7 @@ func TestFewUsersProveABrokenRoute(t *testing.T) {
 		{1, 1, savePath, 405, 6, `returned 405`},
 		{1, 0, "/board", 500, 8, `^GET /#[0-9a-f]{8} failed \(500\)`},
 		{5, 5, savePath, 401, 12, `returned 401`},
+		{5, 3, savePath, 400, 6, `returned 400`},
 		{5, 5, savePath, 400, 6, `returned 400`},
 		{1, 1, savePath, 400, 20, `returned 400`},
 		{5, 0, "/?page_id=7", 500, 6, `^GET /\?#[0-9a-f]{8} failed \(500\)`},
