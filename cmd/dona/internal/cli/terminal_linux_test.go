@@ -28,7 +28,7 @@ func onTerminal(ts *testscript.TestScript, _ bool, args []string) {
 	cmd := program(ts, args[2:])
 	cmd.Env = append(cmd.Env, "TERM=xterm", "NO_COLOR=", args[1])
 	var errOut bytes.Buffer
-	cmd.Stdout, cmd.Stderr = side, &errOut
+	cmd.Stdout, cmd.Stderr = side, io.MultiWriter(&errOut, ts.Stderr())
 	ts.Check(cmd.Start())
 	ts.Check(side.Close())
 	var got bytes.Buffer

@@ -26,7 +26,7 @@ func AcceptAdvice(st *donav1.RolloutStatus) (lines []string) {
 	for _, name := range all {
 		command += " --difference '" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
-	return append(lines, "To accept every difference for "+Clean(st.GetCanaryVariant())+", run:", Clean(command))
+	return append(lines, "To accept these differences for "+Clean(st.GetCanaryVariant())+" only, without a service file, run:", Clean(command))
 }
 
 // accepted lists the differences that a rollout ignores.

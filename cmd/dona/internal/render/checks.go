@@ -34,8 +34,11 @@ func testedNothing(a *donav1.AnalysisResult) bool {
 }
 
 // checkResult is the verdict of a check, or RUNNING or WAITING if it is normal to have none yet.
+// A rehearsal that could compare nothing is SKIPPED.
 func checkResult(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
 	switch verdict := Verdict(a.GetVerdict()); {
+	case verdict == "PASS" && a.GetName() == rehearsal.CheckName && strings.HasPrefix(a.GetDetail(), "nothing was compared"):
+		return "SKIPPED"
 	case verdict != "MISSING":
 		return verdict
 	case a.GetRunningSinceUnix() > 0 && !strings.Contains(a.GetDetail(), lastAttempt):
@@ -47,8 +50,11 @@ func checkResult(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
 	}
 }
 
-// checkDetail leaves the advice after a rollback to the reason.
+// checkDetail omits the advice after a rollback, and does not call the previous step's result stale.
 func checkDetail(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
+	if a.GetDetail() == "stale: measured in another step" {
+		return "not measured in this step yet"
+	}
 	return withoutAcceptAdvice(st, a.GetDetail())
 }
 

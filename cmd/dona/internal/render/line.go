@@ -136,6 +136,10 @@ func VariantLine(v *donav1.VariantStatus) (line, mark string) {
 		return Line(r), Mark(r)
 	}
 	line = fmt.Sprintf("%s %s %s: %s", v.GetService(), v.GetVariant(), strings.TrimPrefix(v.GetState().String(), "STATE_"), v.GetReason())
+	// The rollout begins without another line, so this one must stay true.
+	if cause, starting := strings.CutPrefix(v.GetReason(), notStarted+"; endpoint "); starting {
+		line = fmt.Sprintf("%s: waiting for %s to start; endpoint %s", v.GetService(), v.GetVariant(), cause)
+	}
 	line = Clean(strings.TrimSuffix(line, ": "))
 	return line, variantMark(v, line)
 }

@@ -11,7 +11,10 @@ import (
 
 // The host reports these facts only as text. A reason that matches no pattern is shown in full.
 
-const lastAttempt = "; the last attempt: "
+const (
+	lastAttempt = "; the last attempt: "
+	notStarted  = "waiting: its rollout has not started yet"
+)
 
 var (
 	// firstRun and laterRun match the progress of a check before the first step.
@@ -76,7 +79,7 @@ func StartingLine(st *donav1.RolloutStatus) string {
 
 // VariantStartingLine is StartingLine for a variant, which may have no rollout yet.
 func VariantStartingLine(v *donav1.VariantStatus) string {
-	queued := strings.HasPrefix(v.GetReason(), "waiting: its rollout has not started yet") && !startupFault.MatchString(v.GetReason())
+	queued := strings.HasPrefix(v.GetReason(), notStarted) && !startupFault.MatchString(v.GetReason())
 	if queued || v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {
 		return Clean(fmt.Sprintf("%s: waiting for %s to start", v.GetService(), v.GetVariant()))
 	}

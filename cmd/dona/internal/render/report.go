@@ -120,6 +120,9 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 func nextAction(st *donav1.RolloutStatus, quote func(string) string) string {
 	switch st.GetState() {
 	case donav1.RolloutStatus_STATE_ROLLED_BACK:
+		if len(AcceptAdvice(st)) > 0 {
+			return "release a fix under a new name, or accept the differences as shown below"
+		}
 		return "release a fix under a new name; to try this version again, first run: " + quote("dona rollout lift "+st.GetService()+" "+st.GetCanaryVariant())
 	case donav1.RolloutStatus_STATE_PROMOTED:
 		return "if you need to go back, run: " + quote("dona rollout rollback "+st.GetService())

@@ -123,7 +123,7 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 	defer c.Close()
 	defer w.start.reveal()
 	var warned bool
-	return c.WatchVariant(service, variant, func(v *donav1.VariantStatus) (bool, error) {
+	return watchAfterRestart(c, service, variant, func(v *donav1.VariantStatus) (bool, error) {
 		w.start.Lock()
 		defer w.start.Unlock()
 		line, mark := render.VariantLine(v)
@@ -203,7 +203,23 @@ func (w *watcher) show(message proto.Message, view render.Rollout, line, mark, s
 	return nil
 }
 
+// keepLongLine prints an event in full above the block, whose lines a terminal cuts to its width. It
+// omits ordinary progress, and a rollback, which the error explains.
+func (w *watcher) keepLongLine(st *donav1.RolloutStatus, line, mark string) error {
+	omitted := st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING || st.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK
+	isCut := w.Screen.Live() && len(line) >= w.Screen.Width()
+	if omitted || !isCut || !w.printed.Add(mark) {
+		return nil
+	}
+	err := w.Draw(nil)
+	w.Note(line)
+	return err
+}
+
 func (w *watcher) showText(view render.Rollout, line, mark string) error {
+	if err := w.keepLongLine(view.Status, line, mark); err != nil {
+		return err
+	}
 	if w.Screen.Live() && view.Status != nil {
 		return w.Draw(w.Style().Block(view))
 	}

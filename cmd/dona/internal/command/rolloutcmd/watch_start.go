@@ -1,8 +1,13 @@
 package rolloutcmd
 
 import (
+	"strings"
 	"sync"
 	"time"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/internal/backoff"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // startupPatience is how long a start counts as normal. Tests shorten it.
@@ -38,4 +43,26 @@ func (q *quietStart) reveal() {
 		_ = q.withheld() // the watch has ended, or its next write reports the error
 	}
 	q.overdue, q.withheld = true, nil
+}
+
+// restartPatience is how long a corrected command has to register. Tests shorten it.
+var restartPatience = 5 * time.Second
+
+// watchAfterRestart is Conn.WatchVariant, but checks again before it reports a crash from before the
+// watch. A service's first version is not quarantined, so a user may just have started it again.
+func watchAfterRestart(c *cliapp.Conn, service, variant string, onStatus func(*donav1.VariantStatus) (bool, error)) error {
+	first, again := true, false
+	err := c.WatchVariant(service, variant, func(v *donav1.VariantStatus) (bool, error) {
+		crashedBefore := first && strings.HasPrefix(v.GetReason(), "it crashed at startup")
+		first = false
+		again = crashedBefore && backoff.Sleep(c.Ctx, restartPatience) == nil
+		if again {
+			return true, nil
+		}
+		return onStatus(v)
+	})
+	if again {
+		return c.WatchVariant(service, variant, onStatus)
+	}
+	return err
 }

@@ -44,7 +44,7 @@ web v2 SERVING
 
 func TestWatchThatEndsDuringTheStartShowsWhy(t *testing.T) {
 	_, stdout, _ := watchScript(t, "", refusedStart, "an invalid status, which fails the stream")
-	if strings.Count(stdout, "connection refused") != 1 {
+	if strings.Count(stdout, "waiting for v2 to start; endpoint a is not healthy yet: connection refused") != 1 {
 		t.Errorf("want the cause once in:\n%s", stdout)
 	}
 }
@@ -63,5 +63,17 @@ func TestSlowStartIsShownWithoutAnotherStatus(t *testing.T) {
 	case <-shown:
 	case <-time.After(time.Minute):
 		t.Fatal("the status is still withheld")
+	}
+}
+
+func TestWatchWaitsForACorrectedFirstVersion(t *testing.T) {
+	usual := restartPatience
+	restartPatience = time.Millisecond
+	t.Cleanup(func() { restartPatience = usual })
+	const crashed = `state: STATE_HELD outcome: OUTCOME_ROLLED_BACK reason: "it crashed at startup: exit status 2"`
+	for later, want := range map[string]int{crashed: 1, "state: STATE_SERVING outcome: OUTCOME_PROMOTED": 0} {
+		if exit, stdout, _ := watchScript(t, "", crashed, "", later, later); exit != want {
+			t.Errorf("exit %d, want %d:\n%s", exit, want, stdout)
+		}
 	}
 }

@@ -233,7 +233,11 @@ func (s *supervisor) setHealth(ctx context.Context, change healthChange) (err er
 // it does not delay a restart.
 func (s *supervisor) reportCrash(ctx context.Context) error {
 	state, atStartup := s.Command.ProcessState.String(), s.registration == nil
-	s.Log.Error("command exited unexpectedly; it must keep running in the foreground, and dona cannot stop a daemon that it started", "status", state)
+	message := "command exited unexpectedly"
+	if s.Command.ProcessState.Success() {
+		message += "; it must keep running in the foreground, and dona cannot stop a daemon that it started"
+	}
+	s.Log.Error(message, "status", state)
 	if atStartup {
 		// Losing the port is not the variant's fault, and its address must not be registered.
 		if err := s.checkListener(); err != nil {
