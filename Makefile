@@ -86,20 +86,12 @@ egress: build ## run the proxy pool demo: rotation, a sticky session and failove
 	@$(GO) build -o $(BIN)/ ./examples/egress
 	@$(BIN)/egress -bin $(BIN)
 
-# Most of a first make test is compiling, so it turns off debug information and inlining. The tests of
-# ALLOC_PKGS count allocations, which depend on inlining, and the standard library is shared with make build.
-ALLOC_PKGS := sdk/... proto/... cmd/proxy-gateway/internal/forward host/pool/ownership
-QUICK_GOFLAGS := '-gcflags=all=-dwarf=false -l' -gcflags=std= \
-  $(patsubst %,-gcflags=github.com/dodona-project/dodona/%=-dwarf=false,$(ALLOC_PKGS))
-
-# GOFLAGS also applies to the programs that tests build.
-# .ci/run replaces those flags with the tag of the other tiers, so that it compiles a test once.
-# EXCEPT lists the packages whose quick tests it has already run with the race detector.
+# Without TAGS, this reuses all that make build has compiled. .ci/run sets them as in its other tiers,
+# and EXCEPT to the packages whose quick tests it has already run with the race detector.
 .PHONY: test
 test: ## run the quick tests; requires only Go and make
 	@.ci/install $(SERVERS) || true
-	@GOFLAGS="$(QUICK_GOFLAGS) $$($(GO) env GOFLAGS)" \
-	  .ci/test $@ -short -timeout 20m $(TESTFLAGS) $(call except,$(SYSTEM_PKGS) $(EXCEPT))
+	@.ci/test $@ -tags '$(TAGS)' -short -timeout 20m $(TESTFLAGS) $(call except,$(SYSTEM_PKGS) $(EXCEPT))
 	@echo 'The system tests are left to make test-long.'
 
 .PHONY: test-long
