@@ -131,9 +131,9 @@ func rejectionConcern(f *donav1.FailedRoute) Concern {
 	// Some applications return 400 for an invalid form, so one client proves nothing.
 	malformedWrite := f.GetCode() == "400" && isWrite(classify.Method(f.GetRoute()))
 	newlyMalformed := malformedWrite && neverOnStable && f.GetRegressedClients() > 0
-	tooFew := own < provingFailures || own == provingFailures && f.GetClients() == 1
+	oneClientRetries := f.GetClients() == 1 && own >= doubtFailures && own <= provingFailures
 	switch {
-	case newlyMalformed && own >= doubtFailures && tooFew: // a new draw can find a second client in time
+	case newlyMalformed && oneClientRetries: // a new draw can find a second client in time
 		return Possible
 	case own < provingFailures:
 		return NoConcern

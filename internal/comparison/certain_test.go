@@ -43,6 +43,7 @@ func TestRoutesThatOnlyFail(t *testing.T) {
 		"a forgotten password":          {"a:v1:200 b:v1:200 b:v2:401 " + times(20, "a:v2:401"), Possible},
 		"an invalid form":               {times(5, "a:v1:200") + times(20, "a:v2:422"), Possible},
 		"three bad requests":            {times(5, "a:v1:200") + times(3, "a:v2:400"), Possible},
+		"two users' form mistakes":      {times(3, "a:v1:200 b:v1:200") + times(2, "a:v2:400 b:v2:400"), NoConcern},
 		"five bad requests and a draw":  {times(5, "a:v1:200") + times(3, "a:v2:400") + "a:v1:200 " + times(2, "a:v2:400"), Possible},
 		"five bad requests":             {times(5, "a:v1:200") + times(5, "a:v2:400"), Possible},
 		"an invalid form with 400":      {times(5, "a:v1:200") + times(20, "a:v2:400"), Possible},
