@@ -98,6 +98,9 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		s.Watchers.SetSupportsPreviews(req.Service, client, req.SupportsPreviews)
 		return leave
 	}}
+	if !req.SupportsPreviews {
+		listed.Sender = withoutPreview{stream}
+	}
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
 	listed.end(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
 	return err

@@ -1454,7 +1454,7 @@ type WatchConfigRequest struct {
 	// Identifies a proxy's machine and listen address. Stops and drains do not wait for a
 	// disconnected client with the same value, identity and IP address. Empty = it replaces none.
 	ListenerId       string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
-	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // if the client proxies requests, it follows ConfigSnapshot.preview
+	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // the client gets ConfigSnapshot.preview, and follows it if it proxies requests
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }

@@ -191,7 +191,7 @@ func recordVersions(ctx context.Context, t *testing.T, api donav1.ControlPlaneCl
 		r := rand.New(rand.NewPCG(seed, 3))
 		var held *mirror.Snapshot
 		for ctx.Err() == nil {
-			req := &donav1.WatchConfigRequest{Service: "web", ClientId: fmt.Sprint("v", seed), AcceptDelta: deltas}
+			req := &donav1.WatchConfigRequest{Service: "web", ClientId: fmt.Sprint("v", seed), AcceptDelta: deltas, SupportsPreviews: true}
 			if held != nil && deltas {
 				sum := held.Checksum()
 				req.LastVersion, req.LastChecksum = held.Version(), sum[:]
