@@ -352,8 +352,11 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 		// Stable may have been fixed since it last failed. Verification will tell.
 		e.fleet.StableBroken, e.Traffic = false, Traffic{}
 	}
+	// A promoted variant is often the only one that runs. If it is silent, a lack of reports does
+	// not show that it has stopped: the service may be quiet, or the reports may be late.
+	mayServe := e.canaryServes() || n.Phase == Promoted && e.fleet.CanarySilent
 	// An operator can always end a rollout that has nothing left to serve with.
-	useful := n.Phase != Aborted && (e.canaryServes() || n.fallback != "" || n.inStep() && e.Op == NoOp)
+	useful := n.Phase != Aborted && (mayServe || n.fallback != "" || n.inStep() && e.Op == NoOp)
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
 		keep := n.inStep() && e.Endpoints > 0 && e.traffic().OnlyStableFails()

@@ -3,6 +3,7 @@ package rollout_test
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,13 +34,29 @@ func (r *releases) runFault(verb, arg string) bool {
 			r.report(variant, 10, percent/10, version)
 			r.run("wait 1")
 		}
+	case "expire": // the variant loses contact with the hosts, and no caller reports on it
+		for _, id := range r.endpointIDs[arg] {
+			r.update(func(tx store.Tx) error { return r.plane.Ended(tx, &statev1.Lease{Scope: svc, Id: id}, session.Expired) })
+		}
+		delete(r.endpointIDs, arg)
+	case "offered": // callers may use an endpoint of the variant as a last resort
+		r.view(func(tx store.ReadTx) error {
+			s, err := r.plane.Build(tx, svc, nil)
+			r.must(err)
+			offered := s.Config.GetLastResort().GetEndpoints()
+			if !slices.ContainsFunc(offered, func(e *donav1.LastResortEndpoint) bool { return e.Endpoint.Variant == arg }) {
+				r.t.Fatalf("offered %s: the last resort is %v", arg, offered)
+			}
+			return nil
+		})
+	case "no-last-resort":
+		r.must(r.plane.SetPolicy(r.ctx, "local:dev", &donav1.SetServicePolicyRequest{Service: svc, LastResort: new(false)}, nil, nil))
 	case "cut": // the variant loses contact with the hosts, and callers still use it
 		batch := &donav1.StatsBatch{}
 		for _, id := range r.endpointIDs[arg] {
-			r.update(func(tx store.Tx) error { return r.plane.Ended(tx, &statev1.Lease{Scope: svc, Id: id}, session.Expired) })
 			batch.Calls = append(batch.Calls, &donav1.CallOutcome{Service: svc, Variant: arg, EndpointId: id, Success: true, LastResort: true, UnixMs: time.Now().UnixMilli()})
 		}
-		delete(r.endpointIDs, arg)
+		r.run("expire " + arg)
 		_, _, err := service.NewReports(r.plane, r.c, time.Now, nil).Take(r.ctx, service.Reporter{}, batch)
 		r.must(err)
 	case "reconnect":
@@ -94,6 +111,23 @@ func TestStopsRequireAWorkingSuccessor(t *testing.T) {
 		"a silent standby":   "auto on; up v1 v1 v1 v1; release v2; cut v1; wait 90; v1 is STANDBY PROMOTED: 1 of the 4 endpoints",
 		"one replaces three": second + `up v2 v2; wait 65; down v1; ROLLBACK; up v1; wait 2; calls v1; v2 is QUARANTINED ROLLED_BACK; wait 400;
 			v2 is QUARANTINED ROLLED_BACK: 1 of the 3; up v1 v1; v2 is QUARANTINED ROLLED_BACK stop`,
+	})
+}
+
+func TestRollbackOfASilentVariantWithoutReports(t *testing.T) {
+	const onlyV2 = "auto on; up v1; release v2; wait 65; down v1; "
+	const deferred = "; wait 5; offered v2; v2 is ROLLING_OUT; alarm deferred"
+	const ended = "; v2 is QUARANTINED ROLLED_BACK"
+	runScripts(t, map[string]string{
+		"stable returns":     onlyV2 + "expire v2; ROLLBACK" + deferred + "; up v1; wait 2; split v2=0 v1=10000; alarm none",
+		"it reconnects":      onlyV2 + "expire v2; ROLLBACK" + deferred + "; reconnect v2; wait 2; split v2=10000 v1=0",
+		"old reports":        onlyV2 + "cut v2; wait 90; ROLLBACK" + deferred,
+		"two versions back":  "auto on; up v0; release v1; release v2; wait 65; down v0; down v1; expire v2; ROLLBACK_TO v0" + deferred,
+		"a repeated command": onlyV2 + "expire v2; ROLLBACK" + deferred + "; ROLLBACK" + ended,
+		"it was stopped":     onlyV2 + "down v2; ROLLBACK" + ended + " stop",
+		"no last resort":     onlyV2 + "no-last-resort; expire v2; ROLLBACK" + ended,
+		"stable can serve":   "auto on; up v1; release v2; expire v2; ROLLBACK; audited rollout.rollback 1",
+		"a running rollout":  "auto on; up v1; up v2; wait 3; expire v1; expire v2; ROLLBACK" + ended,
 	})
 }
 

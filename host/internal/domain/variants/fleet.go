@@ -61,12 +61,14 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 		f.InheritedWait = f.Update != nil && m.inheritsWait(r.GetSpec(), f.Update.GetControl().GetSettings())
 	}
 	_, stableInUse, stableErr := m.unlisted(tx, service, p.Stable)
-	_, canaryInUse, err := m.unlisted(tx, service, p.Canary)
-	if err := cmp.Or(stableErr, err); err != nil {
+	canarySilent, canaryInUse, err := m.unlisted(tx, service, p.Canary)
+	policy, policyErr := m.Fleet.Policy(tx, service)
+	if err := cmp.Or(stableErr, err, policyErr); err != nil {
 		return f, err
 	}
 	f.StableEndpoints += stableInUse
 	f.CanaryInUse = canaryInUse > 0
+	f.CanarySilent = canarySilent > 0 && !policy.GetLastResortDisabled()
 	if f.StableDown {
 		f.StandIn, err = m.standIn(tx, service, p.Canary)
 	}

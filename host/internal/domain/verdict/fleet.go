@@ -41,6 +41,7 @@ type Fleet struct {
 
 	CanaryEndpoints int       // eligible
 	CanaryInUse     bool      // it serves as a last resort
+	CanarySilent    bool      // it has lost contact with the hosts, and callers may use it as a last resort
 	Crashes         uint32    // of the canary
 	Disconnected    int       // its endpoints that may still turn out to have crashed
 	Drained         time.Time // its last graceful departure, unless it crashed later
