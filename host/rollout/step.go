@@ -356,7 +356,9 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 	// not show that it has stopped: the service may be quiet, or the reports may be late.
 	mayServe := e.canaryServes() || n.Phase == Promoted && e.fleet.CanarySilent
 	// An operator can always end a rollout that has nothing left to serve with.
-	useful := n.Phase != Aborted && (mayServe || n.fallback != "" || n.inStep() && e.Op == NoOp)
+	hostEndsStep := n.inStep() && e.Op == NoOp
+	worthWaiting := mayServe || n.fallback != "" || hostEndsStep
+	useful := n.Phase != Aborted && worthWaiting
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.
 		keep := n.inStep() && e.Endpoints > 0 && e.traffic().OnlyStableFails()
