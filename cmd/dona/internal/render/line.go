@@ -156,6 +156,10 @@ func GoBack(v *donav1.VariantStatus) string {
 	switch {
 	case Rejected(v):
 		command = fmt.Sprintf("dona rollout lift %s %s", v.GetService(), v.GetVariant())
+		if len(AcceptAdvice(v.GetRollout())) > 0 { // a lift alone would end in the same rollback
+			command += fmt.Sprintf("; if its differences are intended, accept them instead, as shown by: dona rollout report %s --variant %s",
+				v.GetService(), v.GetVariant())
+		}
 	case v.GetOutcome() == donav1.VariantStatus_OUTCOME_SUPERSEDED:
 		return "to release it again, start it under a new variant name"
 	}

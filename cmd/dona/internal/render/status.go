@@ -39,7 +39,7 @@ func (s Style) Status(reply *donav1.StatusReply) []string {
 		section([]string{"deployment " + strings.TrimPrefix(DeploymentLine(c.GetService(), d[0]), Clean(c.GetService())+" ")})
 	}
 	section(s.variants(reply))
-	section(s.endpoints(slices.Concat(c.GetEndpoints(), reply.GetStartingEndpoints())))
+	section(s.endpoints(c.GetEndpoints(), reply.GetStartingEndpoints()))
 	section(s.lastResort(c.GetLastResort().GetEndpoints()))
 	section(s.endpointErrors(reply.GetHealth().GetErrors()))
 	section(s.health(reply.GetChecks()))
@@ -166,7 +166,8 @@ func micros(us uint64) string {
 	return fmt.Sprintf("%.1f ms", float64(us)/1000)
 }
 
-func (s Style) endpoints(endpoints []*donav1.Endpoint) []string {
+func (s Style) endpoints(listed, starting []*donav1.Endpoint) []string {
+	endpoints := slices.Concat(listed, starting)
 	if len(endpoints) == 0 {
 		return nil
 	}
@@ -180,7 +181,10 @@ func (s Style) endpoints(endpoints []*donav1.Endpoint) []string {
 			break
 		}
 		weight := strconv.FormatUint(uint64(e.GetLbWeight()), 10)
-		if e.GetLbWeight() == 0 {
+		switch {
+		case slices.Contains(starting, e):
+			weight = "starting"
+		case e.GetLbWeight() == 0:
 			weight = "draining"
 		}
 		t.add(Clean(e.GetId()), Clean(e.GetAddress()), Clean(e.GetVariant()), dash(e.GetRegion()), dash(e.GetZone()), weight)

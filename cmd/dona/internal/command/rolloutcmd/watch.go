@@ -127,6 +127,9 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 		w.start.Lock()
 		defer w.start.Unlock()
 		line, mark := render.VariantLine(v)
+		if v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {
+			line += "; if you have started it, check both names with: dona status " + service
+		}
 		rollout := render.CurrentRollout(v)
 		err := w.show(v, render.Rollout{Status: rollout}, line, mark, render.VariantStartingLine(v))
 		w.showScripts(c, rollout)

@@ -49,6 +49,13 @@ func TestWatchThatEndsDuringTheStartShowsWhy(t *testing.T) {
 	}
 }
 
+func TestWatchOfAnUnknownVariantSuggestsCheckingTheNames(t *testing.T) {
+	_, stdout, _ := watchScript(t, "", "state: STATE_UNKNOWN", "an invalid status, which fails the stream")
+	if !strings.Contains(stdout, "check both names with: dona status web") {
+		t.Errorf("want the advice in:\n%s", stdout)
+	}
+}
+
 func TestSlowStartIsShownWithoutAnotherStatus(t *testing.T) {
 	setPatience(t, time.Millisecond)
 	var q quietStart
