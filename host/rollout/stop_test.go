@@ -124,6 +124,7 @@ func TestRollbackOfASilentVariantWithoutReports(t *testing.T) {
 		"old reports":        onlyV2 + "cut v2; wait 90; ROLLBACK" + deferred,
 		"two versions back":  "auto on; up v0; release v1; release v2; wait 65; down v0; down v1; expire v2; ROLLBACK_TO v0" + deferred,
 		"a repeated command": onlyV2 + "expire v2; ROLLBACK" + deferred + "; ROLLBACK" + ended,
+		"a repeated --to":    onlyV2 + "expire v2; ROLLBACK_TO v1" + deferred + "; ROLLBACK_TO v1" + ended,
 		"it was stopped":     onlyV2 + "down v2; ROLLBACK" + ended + " stop",
 		"no last resort":     onlyV2 + "no-last-resort; expire v2; ROLLBACK" + ended,
 		"stable can serve":   "auto on; up v1; release v2; expire v2; ROLLBACK; audited rollout.rollback 1",
