@@ -75,3 +75,29 @@ func TestStandbyTrial(t *testing.T) {
 		}
 	}
 }
+
+func TestStandbyTrialAfterItsUsualTime(t *testing.T) {
+	type calls = statev1.StandbyTrial_Calls
+	failed := func(bad, total uint64) *calls {
+		return &calls{Total: total, Failed: bad, Unusual: bad}
+	}
+	for name, c := range map[string]struct {
+		promoted, standby *calls
+		want              TrialResult
+	}{
+		"no visitor":                   {nil, nil, ContinueTrial},
+		"too few calls to the standby": {failed(90, 90), failed(0, 3), ContinueTrial},
+		"an early failure by chance":   {failed(15, 45), failed(1, 5), ContinueTrial},
+		"better, but not yet proven":   {failed(70, 450), failed(0, 50), ContinueTrial},
+		"proven late":                  {failed(120, 120), failed(0, 5), RollBack},
+		"both fail":                    {failed(180, 450), failed(19, 50), EndTrial},
+		"the standby returns 404":      {failed(450, 450), &calls{Total: 50, Unusual: 50}, EndTrial},
+		"neither variant fails a read": {&calls{Total: 450, Unusual: 9}, failed(0, 50), EndTrial},
+	} {
+		since := now.Add(-time.Hour).UnixMilli()
+		trial := &statev1.StandbyTrial{StartedMs: since, CountedSinceMs: since, Promoted: c.promoted, Standby: c.standby}
+		if got := EvaluateTrial(trial, now); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}

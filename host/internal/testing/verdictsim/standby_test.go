@@ -85,6 +85,47 @@ func TestFailuresAfterThePromotion(t *testing.T) {
 	}
 }
 
+func TestTrialOutlastsAnHourWithoutVisitors(t *testing.T) {
+	for name, c := range map[string]struct {
+		later func(*exchange)
+		want  donav1.RolloutStatus_State
+	}{
+		"only the new version still fails": {onCanary(func(x *exchange) { x.failIf(true) }), rolledBack},
+		"both still fail":                  {func(x *exchange) { x.failIf(true) }, promoted},
+		"both have recovered":              {nil, promoted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario{settings: withStandby, rate: 1}.run(t, func(t *testing.T, s *simulation) {
+				s.expect(time.Hour, promoted, "")
+				s.release.respond = func(x *exchange) { x.failIf(true) }
+				s.replayWhile(5*time.Minute, func() bool { return !s.trialRuns() })
+				time.Sleep(time.Hour)
+				if !s.trialRuns() {
+					t.Fatal("no trial is waiting for the visitors")
+				}
+				s.release.respond = c.later
+				if status := s.replayWhile(time.Hour, s.trialRuns); status.State != c.want {
+					t.Errorf("got %s, want %s: %s", status.State, c.want, status.Reason)
+				}
+				if s.trialRuns() {
+					t.Error("the trial did not end")
+				}
+			})
+		})
+	}
+}
+
+func (s *simulation) trialRuns() (running bool) {
+	must(s.t, s.store.View(s.t.Context(), func(tx store.ReadTx) error {
+		weights, _, err := s.plane.Weights(tx, web)
+		for _, w := range weights.GetWeights() {
+			running = running || w.TrialBasisPoints > 0
+		}
+		return err
+	}))
+	return running
+}
+
 func TestGoodReleasesRetireTheirStandby(t *testing.T) {
 	for _, name := range []string{"identical", "both fail 8%", "one broken client"} {
 		t.Run(name, func(t *testing.T) {
