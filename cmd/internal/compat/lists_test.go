@@ -31,27 +31,34 @@ func testReleasedProgramsNeverBroadenLongLists(t *testing.T, released version) {
 		}
 	}
 	path := d.Write("ids.txt", ids.String())
-	// On a loaded machine, so large a write can outlast the host's time limit.
-	setList := func(kind, name, match string) {
+	// On a loaded machine, any write to a service with so long a list can outlast the host's time limit.
+	write := func(command string, args ...string) {
+		t.Helper()
+		repeated := false
 		systest.Settle(t, func() error {
-			_, err := d.Run(current.program("dona"), "--timeout", "1m", kind, "set", "checkout", name, "--match", match)
+			_, err := d.Run(current.program("dona"), append(strings.Fields("--json --timeout 1m "+command), args...)...)
+			notFound := err != nil && strings.Contains(err.Error(), `"NOT_FOUND"`)
+			if repeated && notFound && strings.HasPrefix(command, "flag delete") {
+				return nil // the earlier attempt was applied
+			}
+			repeated = true
 			return err
 		})
 	}
 
 	// A released SDK skips a flag that has a long list or depends on one, even under "not".
-	setList("flag", "list", "@unit in_file "+path+" -> v2")
+	write("flag set checkout list --match", "@unit in_file "+path+" -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(25)
-	d.dona("flag delete checkout list")
-	setList("segment", "banned", "@unit in_file "+path)
-	d.dona("flag set checkout allowed --match", "not segment(banned) -> v2")
+	write("flag delete checkout list")
+	write("segment set checkout banned --match", "@unit in_file "+path)
+	write("flag set checkout allowed --match", "not segment(banned) -> v2")
 	releasedSDK.awaitSplit(0)
 	currentSDK.awaitSplit(75)
 
 	// It follows the rest of the snapshot, also if that is the first one it receives.
-	d.dona("rollout weights checkout v1=50 v2=50")
-	d.dona("flag set checkout swiss --match", "country in CH -> v2")
+	write("rollout weights checkout v1=50 v2=50")
+	write("flag set checkout swiss --match", "country in CH -> v2")
 	for _, app := range []*app{releasedSDK, d.startApp(released, "empty-cache")} {
 		if got := app.awaitSplit(50); got.Swiss != canary {
 			t.Errorf("a Swiss request goes to %s", got.Swiss)
