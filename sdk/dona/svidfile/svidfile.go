@@ -44,6 +44,9 @@ const (
 	maxFile        = 1 << 20 // bytes of one file
 	maxAuthorities = 100     // of one bundle
 	defaultEvery   = time.Second
+
+	maxReads   = 10                     // of invalid files that keep changing, at startup
+	rereadWait = 100 * time.Millisecond // for a writer to replace the remaining files
 )
 
 // Options configures a [Source]. The callbacks are optional and run on the polling goroutine.
@@ -94,15 +97,9 @@ func open(at places, o Options) (*Source, error) {
 		o.Every = defaultEvery
 	}
 	s := &Source{at: at, options: o}
-	f, seen, err := at.read()
+	now, seen, err := at.load(o.AllowExpired)
 	if err != nil {
 		return nil, fmt.Errorf("identity: %w", err)
-	}
-	now, err := f.identity(time.Now(), o.AllowExpired)
-	if err != nil {
-		if now = at.interrupted(o.AllowExpired); now == nil {
-			return nil, fmt.Errorf("identity: %w", at.in(err))
-		}
 	}
 	s.current.Store(now)
 	s.seen = seen
@@ -187,6 +184,30 @@ func (p places) in(err error) error {
 		return err
 	}
 	return fmt.Errorf("%s: %w", p.dir, err)
+}
+
+// load returns the first identity, and the checksum of its files. A renewal replaces the files one
+// at a time, so invalid files are an error only if they are the same a moment later.
+func (p places) load(allowExpired bool) (*identity, [sha256.Size]byte, error) {
+	var previous [sha256.Size]byte
+	for reads := 1; ; reads++ {
+		f, checksum, err := p.read()
+		if err != nil {
+			return nil, checksum, err
+		}
+		loaded, err := f.identity(time.Now(), allowExpired)
+		if err != nil {
+			loaded = p.interrupted(allowExpired)
+		}
+		if loaded != nil {
+			return loaded, checksum, nil
+		}
+		if checksum == previous || reads == maxReads {
+			return nil, checksum, p.in(err)
+		}
+		previous = checksum
+		<-time.After(rereadWait)
+	}
 }
 
 // interrupted returns the identity that a writer was saving when it was killed, or nil.
