@@ -114,7 +114,10 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		}
 	}
 	if f.concern != NoConcern {
-		a.Concern, a.Difference, a.Recurring = f.concern, difference(f.symptom, f.subject().GetRoute()), f.recurs()
+		a.Concern = f.concern
+		a.Difference = difference(f.symptom, f.subject().GetRoute())
+		// Lost sessions need new draws even if another test has more evidence of their symptom.
+		a.Recurring = f.recurs() || lostSessions(c).concern >= Possible
 		a.Ordinary = f.kind == onlyFailed && mayBeMistakes(f.failed)
 	}
 	return a, f
