@@ -41,15 +41,6 @@ func TestFaultsUnderTwoHosts(t *testing.T) {
 		changes++
 		return changes == 50
 	})
-	for i, h := range p.hosts {
-		h.Kill()
-		c.checkLive(1-i, i)
-		c.awaitMove(i)
-		c.awaitEndpoints(i)
-		h.Serve()
-		c.checkLive(i)
-		c.awaitEndpoints()
-	}
 	server.Kill()
 	c.decisions.Await(t, 300)
 	server.Restart()
@@ -68,6 +59,18 @@ func TestFaultsUnderTwoHosts(t *testing.T) {
 		_ = backoff.Sleep(t.Context(), 3*time.Second) // two leases, during which its endpoints are silent
 		c.checkLive(1-i, i)
 		h.Signal(syscall.SIGCONT)
+		c.checkLive(i)
+		c.awaitEndpoints()
+	}
+
+	// The kills come last, because they leave every endpoint on one host. A long stall of that
+	// host would then expire all of them.
+	for i, h := range p.hosts {
+		h.Kill()
+		c.checkLive(1-i, i)
+		c.awaitMove(i)
+		c.awaitEndpoints(i)
+		h.Serve()
 		c.checkLive(i)
 		c.awaitEndpoints()
 	}
@@ -175,11 +178,9 @@ func TestRedisLosesItsData(t *testing.T) {
 		server.Continue()
 		c.checkLive(at)
 		c.watchers.AwaitQuiet(t, 3*time.Second)
-		versions := c.watchers.Versions()
 		loss.lose()
 		systest.Until(t, "both hosts to notice", foreign)
-		c.decisions.Await(t, 400)
-		c.wantUnchanged(versions)
+		c.wantUnchanged()
 		if !foreign() {
 			t.Errorf("the hosts resumed without adoption: %s; %s", state(0), state(1))
 		}
