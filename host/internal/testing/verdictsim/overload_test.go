@@ -1,6 +1,7 @@
 package verdictsim
 
 import (
+	"math/rand/v2"
 	"net/http"
 	"testing"
 	"time"
@@ -9,6 +10,16 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
+
+// oneTimeVisitors assigns each request to a variant independently. Unlike a proxy without sticky
+// sessions, it does so from the scenario's seed.
+func oneTimeVisitors() release {
+	visitors := 0
+	return release{rewrite: func(r *request, _ string, _ *rand.Rand) {
+		visitors++
+		*r = request{client: visitors, method: http.MethodGet, path: "/", status: http.StatusOK, bytes: 2000, latency: 20 * time.Millisecond}
+	}}
+}
 
 // Each variant can serve 5 requests/s, and the traffic rises to 13 as the rollout starts.
 func TestPauseDoesNotProlongAnOverload(t *testing.T) {
@@ -21,7 +32,7 @@ func TestPauseDoesNotProlongAnOverload(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			capacity := map[bool]*rate.Limiter{false: rate.NewLimiter(5, 5), true: rate.NewLimiter(5, 5)}
-			site := evenBrowsing(0)
+			site := oneTimeVisitors()
 			site.respond = func(x *exchange) {
 				if !capacity[x.canary].Allow() {
 					x.status = http.StatusServiceUnavailable
@@ -30,7 +41,7 @@ func TestPauseDoesNotProlongAnOverload(t *testing.T) {
 			steps := func(r *donav1.StartRolloutRequest) {
 				r.Schedule, r.Steps, r.StepSeconds = nil, []uint32{c.percent, 100}, 600
 			}
-			scenario{release: site, rate: 2, before: time.Minute, settings: steps, notSticky: true}.run(t, func(t *testing.T, s *simulation) {
+			scenario{release: site, rate: 2, before: time.Minute, settings: steps}.run(t, func(t *testing.T, s *simulation) {
 				s.rate = 13
 				var paused time.Duration
 				last := time.Now()
