@@ -110,13 +110,9 @@ func (c *callers) checkNewWatcher(client donav1.ControlPlaneClient, n int) {
 	systest.Until(c.t, "a new watcher's snapshot", func() bool { return w.Endpoints.Load() >= int64(n) })
 }
 
-// wantUnchanged checks that hosts with a foreign store publish nothing, while decisions continue.
-// Versions may still increase until the data is lost. The watchers check at all times that no
-// snapshot is older or empty.
-func (c *callers) wantUnchanged() {
+// wantUnchanged checks that hosts with a foreign store have published nothing.
+func (c *callers) wantUnchanged(versions []uint64) {
 	c.t.Helper()
-	versions := c.watchers.Versions()
-	c.decisions.Await(c.t, 400)
 	for i, w := range c.watchers {
 		if w.Version.Load() != versions[i] || w.Endpoints.Load() != 2*endpointsPerHost {
 			c.t.Errorf("watcher %d went from version %d to %d, with %d endpoints", i, versions[i], w.Version.Load(), w.Endpoints.Load())

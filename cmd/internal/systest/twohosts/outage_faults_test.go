@@ -178,9 +178,11 @@ func TestRedisLosesItsData(t *testing.T) {
 		server.Continue()
 		c.checkLive(at)
 		c.watchers.AwaitQuiet(t, 3*time.Second)
+		versions := c.watchers.Versions()
 		loss.lose()
 		systest.Until(t, "both hosts to notice", foreign)
-		c.wantUnchanged()
+		c.decisions.Await(t, 400)
+		c.wantUnchanged(versions)
 		if !foreign() {
 			t.Errorf("the hosts resumed without adoption: %s; %s", state(0), state(1))
 		}

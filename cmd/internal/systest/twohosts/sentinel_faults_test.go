@@ -303,6 +303,7 @@ func TestReplicaThatLags(t *testing.T) {
 	c.checkLive(0)
 	c.checkLive(1)
 	c.watchers.AwaitSameVersion(t)
+	versions := c.watchers.Versions()
 	other.Kill()
 	master.Kill()
 	n.Heal()
@@ -311,7 +312,8 @@ func TestReplicaThatLags(t *testing.T) {
 		a, b := p.status(0).StoreState, p.status(1).StoreState
 		return strings.HasPrefix(a, "foreign: ") && strings.Contains(a, "rewound") && strings.HasPrefix(b, "foreign: ")
 	})
-	c.wantUnchanged()
+	c.decisions.Await(t, 400)
+	c.wantUnchanged(versions)
 	n.Return(t, other)
 	n.Return(t, master)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
