@@ -295,6 +295,7 @@ func TestReplicaThatLags(t *testing.T) {
 	}
 	c := startCallers(p)
 	c.checkLive(0)
+	c.watchers.AwaitQuiet(t, 3*time.Second)
 	master, lags, other := n.Servers[0], n.Servers[1], n.Servers[2]
 	n.Cut(func(from, to string) bool {
 		return from == master.Name() && to == lags.Name() || from == lags.Name() && to == master.Name()

@@ -31,6 +31,7 @@ type Watcher struct {
 	checksum   []byte
 	snapshot   *mirror.Snapshot
 	reachedMin bool
+	slowStart  atomic.Bool // an endpoint in the newest snapshot has a reduced weight
 }
 
 // Start watches until ctx ends, and returns w.
@@ -74,6 +75,7 @@ func (w *Watcher) apply(frame *donav1.ConfigSnapshot) (err error) {
 	config := w.snapshot.Config()
 	n := len(config.Endpoints)
 	w.Endpoints.Store(int64(n))
+	w.slowStart.Store(slices.ContainsFunc(config.Endpoints, inSlowStart))
 	if w.reachedMin && n < w.MinEndpoints {
 		return fmt.Errorf("%d endpoints, want at least %d", n, w.MinEndpoints)
 	}
@@ -83,6 +85,10 @@ func (w *Watcher) apply(frame *donav1.ConfigSnapshot) (err error) {
 	}
 	return errors.Join(err, checkWeights(config))
 }
+
+// inSlowStart reports whether the weight of a healthy, idle endpoint will still increase.
+// Hosts publish only changes of 10 or more, so the final weight is 95 or 100.
+func inSlowStart(e *donav1.Endpoint) bool { return e.LbWeight < 95 }
 
 func checkWeights(config *donav1.ConfigSnapshot) error {
 	sum := uint32(0)
@@ -131,10 +137,14 @@ func (ws Watchers) AwaitSameVersion(t *testing.T) {
 	systest.Until(t, "all watchers to have one version", func() bool { return len(slices.Compact(ws.Versions())) == 1 })
 }
 
-// AwaitQuiet waits until all watchers have had one version for some time, so that the delayed
+// AwaitQuiet waits until slow start, which publishes new weights every few seconds, has ended.
+// It then waits until all watchers have had one version for some time, so that the delayed
 // effects of earlier changes, such as a new plan, have arrived.
 func (ws Watchers) AwaitQuiet(t *testing.T, d time.Duration) {
 	t.Helper()
+	systest.Until(t, "slow start to end", func() bool {
+		return !slices.ContainsFunc(ws, func(w *Watcher) bool { return w.slowStart.Load() })
+	})
 	systest.Until(t, "the version to stop changing", func() bool {
 		before := ws.Versions()
 		time.Sleep(d)
