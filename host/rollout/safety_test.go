@@ -224,6 +224,45 @@ func TestSharedOutage(t *testing.T) {
 	}
 }
 
+// No amount of traffic brings the rate of abandoned calls down to a limit of zero.
+func TestAbandonedCallsWithZeroErrorLimit(t *testing.T) {
+	const holding = "HOLDING v2=25 v1=75"
+	// abandon starts a rollout whose canary has one abandoned call in each of its first seconds.
+	abandon := func(r *rig, calls int) {
+		r.start(request(func(req *donav1.StartRolloutRequest) { req.MaxErrorPercent = 0 }))
+		synctest.Wait()
+		r.serve(calls, behaviour{abandoned: 4}, behaviour{})
+	}
+	withRig(t, "isolated calls hold the step for a minute", func(r *rig) {
+		abandon(r, 2)
+		r.healthy(40)
+		r.want(holding)
+		r.healthy(60)
+		r.want(promoted)
+	})
+	withRig(t, "repeated calls keep holding it", func(r *rig) {
+		abandon(r, 3)
+		r.healthy(100)
+		r.want(holding)
+	})
+	withRig(t, "one of few calls keeps holding it", func(r *rig) {
+		abandon(r, 1)
+		for range 50 {
+			r.report("v2", 1, 0, r.snapshot().Version)
+			r.wait(2)
+		}
+		r.want(holding)
+	})
+	withRig(t, "a call that still waits keeps holding it", func(r *rig) {
+		abandon(r, 0)
+		for second := range uint64(100) {
+			r.healthy(1)
+			r.open(&donav1.OpenCalls{Variant: "v2", Count: 1, WaitingMs: 1000 * second})
+		}
+		r.want(holding)
+	})
+}
+
 func TestIncompleteEvidence(t *testing.T) {
 	withRig(t, "late failures count", func(r *rig) {
 		r.begin("")

@@ -12,6 +12,9 @@ import (
 // A caller that gives up sooner than minPatience is never evidence of a hang.
 const minPatience = 50 * time.Millisecond
 
+// maxIsolatedRate is the highest rate at which a step's abandoned calls can be isolated ones.
+const maxIsolatedRate = 0.01
+
 // waits are the times after which a call without a response becomes suspect.
 type waits struct {
 	patience time.Duration // a call that was abandoned later counts
@@ -50,6 +53,15 @@ func (in *Input) unansweredInStep(w waits, from time.Duration) tally.Rates {
 	}
 }
 
+// isolated reports whether the canary's unanswered calls in a step are too few to prove anything,
+// and have not recurred for a minute. With an error limit of zero, they would otherwise hold the
+// step however many calls succeed.
+func (in *Input) isolated(w waits, step tally.Rate) bool {
+	few := step.Bad < minBad && step.Value() <= maxIsolatedRate
+	ongoing := w.abandoned(in.Traffic.Last60.Canary).Bad > 0 || in.Traffic.CanaryOpen.Waiting(w.overdue) > 0
+	return few && !ongoing
+}
+
 // unansweredCalls accounts for calls without an outcome: those abandoned after an unusually long
 // wait, and those still waiting. Callers cancel and long-poll on healthy services too, so the
 // canary is always measured against stable.
@@ -79,6 +91,9 @@ func (in *Input) unansweredCalls() (Check, bool) {
 
 	stable := w.abandoned(in.baseline()).Plus(allBad(stableOverdue))
 	step := in.unansweredInStep(w, w.overdue).Canary.Plus(w.abandoned(t.Late.Canary))
+	if in.isolated(w, step) {
+		step.Bad = 0
+	}
 	recent := w.abandoned(t.Last3.Canary)
 	if stableOverdue == 0 {
 		recent = recent.Plus(waitingBetween(t.CanaryOpen, w.overdue, w.hung))
