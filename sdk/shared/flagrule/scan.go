@@ -39,8 +39,18 @@ func (s *scanner) take(n int) string {
 }
 
 // peek returns the next word, which ends at a space, an arrow or a character in stop.
+// The characters in stop must be ASCII.
 func (s *scanner) peek(stop string) string {
+	// A list can have megabytes, so this makes one lookup for most characters.
+	special := [utf8.RuneSelf]bool{' ': true, '\t': true, '\n': true, '\v': true, '\f': true, '\r': true}
+	special[arrow[0]] = true
+	for _, r := range stop {
+		special[r] = true
+	}
 	for i, r := range s.rest {
+		if r < utf8.RuneSelf && !special[r] {
+			continue
+		}
 		if unicode.IsSpace(r) || strings.ContainsRune(stop, r) || strings.HasPrefix(s.rest[i:], arrow) {
 			return s.rest[:i]
 		}

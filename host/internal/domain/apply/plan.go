@@ -133,8 +133,10 @@ func (p *plan) compare(stored, desired *spec) {
 	compareSecrets := p.caller.Admin || !p.dryRun
 	for _, path := range want.paths() {
 		old, next := have[path], want[path]
+		// Flags have no secrets, and those with long lists are slow to render again.
+		compareUnredacted := compareSecrets && old.flag() == nil
 		switch text := next.text(); {
-		case old.isDefault() && next.isDefault(), text == shownBefore[path].text(), compareSecrets && text == old.text():
+		case old.isDefault() && next.isDefault(), text == shownBefore[path].text(), compareUnredacted && text == old.text():
 			continue
 		case path == "rollout" && p.doc.onlyAccepts() && text == old.text(): // the caller supplied no secret
 			continue
