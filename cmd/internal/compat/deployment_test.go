@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -112,26 +111,9 @@ func (d *deployment) retry(command string, args ...string) {
 // command is split at spaces; args are appended unchanged.
 func (d *deployment) dona(command string, args ...string) []byte {
 	d.t.Helper()
-	args = append(strings.Fields("--json --timeout 1m "+command), args...)
-	start := time.Now()
-	out, err := d.Run(d.cli.program("dona"), args...)
-	if d.cli != current && slowHandshake(err, time.Since(start)) {
-		d.t.Logf("repeating %q after a slow handshake: %v", command, err)
-		out, err = d.Run(d.cli.program("dona"), args...)
-	}
+	out, err := d.Run(d.cli.program("dona"), append(strings.Fields("--json --timeout 1m "+command), args...)...)
 	must(d.t, err)
 	return out
-}
-
-// slowHandshake reports whether a command may have failed because its TLS handshake exceeded
-// the host's timeout on a busy machine. Older CLIs report that as a rejection and do not
-// reconnect. They have sent no request, and a real rejection fails again.
-func slowHandshake(err error, elapsed time.Duration) bool {
-	const handshakeTimeout = 5 * time.Second
-	if err == nil || elapsed < handshakeTimeout {
-		return false
-	}
-	return strings.Contains(err.Error(), "rejected this identity") || strings.Contains(err.Error(), "TLS handshake with")
 }
 
 // query runs a CLI command and decodes its output into reply.
