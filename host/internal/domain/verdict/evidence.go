@@ -196,7 +196,10 @@ func (in *Input) TimeToPromotion() time.Duration {
 	// Nothing tells when a suspicion will be settled, or when a first visitor will arrive.
 	suspects := a.Concern >= comparison.Likely || in.gathersEvidence() && in.investigates()
 	waits := !in.leavesEvidenceToBake()
-	openEnded := suspects || waits && in.canaryUntried()
+	// While stable is down, the comparison omits the requests that fail over, so it understates the
+	// traffic. The length of the evidence step also depends on whether stable returns.
+	dependsOnStable := in.Fleet.StableDown && in.Step <= evidenceStep
+	openEnded := suspects || waits && (in.canaryUntried() || dependsOnStable)
 	if !measuring || openEnded || in.hasSharedFault() {
 		return 0
 	}
