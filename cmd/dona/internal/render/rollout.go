@@ -115,8 +115,8 @@ func (s Style) Block(r Rollout) []string {
 		out = append(out, "  missing  "+s.Warn(strings.Join(missing, "; ")))
 	}
 	if st.GetCanaryAbandoned()+st.GetCanaryWaiting()+st.GetCanaryStreams()+uint64(st.GetCanaryCrashes()) > 0 {
-		out = append(out, fmt.Sprintf("  canary   %d abandoned, %d waiting, %d open streams, %d crashes",
-			st.GetCanaryAbandoned(), st.GetCanaryWaiting(), st.GetCanaryStreams(), st.GetCanaryCrashes()))
+		out = append(out, fmt.Sprintf("  canary   %d abandoned, %d waiting, %s, %s",
+			st.GetCanaryAbandoned(), st.GetCanaryWaiting(), count(int(st.GetCanaryStreams()), "open stream"), count(int(st.GetCanaryCrashes()), "crash")))
 	}
 	if names := accepted(st); names != "" {
 		out = append(out, "  accepted "+names)

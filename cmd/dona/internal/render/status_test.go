@@ -18,3 +18,13 @@ func TestStatusTellsStartingFromDraining(t *testing.T) {
 		t.Errorf("want one draining and one starting endpoint in:\n%s", got)
 	}
 }
+
+func TestBlockCountsCrashesAndStreams(t *testing.T) {
+	for n, want := range map[uint32]string{1: "1 open stream, 1 crash\n", 2: "2 open streams, 2 crashes\n"} {
+		st := &donav1.RolloutStatus{CanaryCrashes: n, CanaryStreams: uint64(n)}
+		got := strings.Join(Style{}.Block(Rollout{Status: st}), "\n") + "\n"
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+}
