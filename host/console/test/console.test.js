@@ -178,6 +178,24 @@ step("signs in with a token", async () => {
   );
 });
 
+step("shows a slow start as starting, and then as ready", async () => {
+  let healthStatus = 503;
+  const address = await serve((_, response) => response.writeHead(healthStatus).end());
+  await enroll("slow");
+  const instance = start(
+    "slow",
+    `dona --identity id-slow register slow --variant v1 --region eu-west --address ${address} --health /up`,
+  );
+  await until(async () => (await status("slow")).starting_endpoints?.length);
+  const previous = page.url();
+  await open("services/slow");
+  assert.equal(await card("Endpoints").locator(".badge").textContent(), "Starting");
+  healthStatus = 200;
+  await sees("Ready", card("Endpoints"));
+  await instance.stop("SIGTERM");
+  await page.goto(previous);
+});
+
 step("approves a step", async () => {
   await enroll("web");
   await startVariant("web", "v1", (_, response) => response.end());

@@ -5,11 +5,14 @@ import { Table } from "../components/table";
 import { count, label, num } from "../format";
 import { useParam } from "../router";
 
-type Row = Endpoint & { health?: EndpointHealth };
+type Row = Endpoint & { health?: EndpointHealth; starting?: boolean };
 
 /** Joins endpoints with their health, failing ones first. Ejected ones are not in the snapshot. */
 function endpointRows({ config, checks, starting_endpoints: starting = [] }: StatusReply) {
-  const rows = new Map<string | undefined, Row>([...(config?.endpoints ?? []), ...starting].map((e) => [e.id, e]));
+  const rows = new Map<string | undefined, Row>(config?.endpoints?.map((e) => [e.id, e]));
+  for (const endpoint of starting) {
+    rows.set(endpoint.id, { ...endpoint, starting: true });
+  }
   for (const health of checks?.endpoints ?? []) {
     const { endpoint_id: id, address, variant, region } = health;
     rows.set(id, { id, address, variant, region, ...rows.get(id), health });
@@ -17,9 +20,10 @@ function endpointRows({ config, checks, starting_endpoints: starting = [] }: Sta
   return [...rows.values()].sort((a, b) => num(b.health?.failures) - num(a.health?.failures));
 }
 
-function Health({ row: { health, lb_weight }, quarantined }: { row: Row; quarantined?: boolean }) {
+function Health({ row: { health, lb_weight, starting }, quarantined }: { row: Row; quarantined?: boolean }) {
   if (health?.out) return <Badge tone="bad">Ejected</Badge>;
   if (quarantined) return <Badge tone="bad">Quarantined</Badge>;
+  if (starting) return <Badge tone="neutral">Starting</Badge>;
   if (!lb_weight) return <Badge tone="neutral">Draining</Badge>;
   if (health?.state && health.state !== "STATE_AVAILABLE") return <Badge tone="warn">{label(health.state)}</Badge>;
   return <Badge tone="good">Ready</Badge>;
