@@ -69,6 +69,9 @@ func chance(f *donav1.FailedRoute, minRate float64) float64 {
 	return math.Pow(max(rate, minRate), float64(ownFailures(f)))
 }
 
+// usedOnStable reports whether the route has been in regular use on stable during the rollout.
+func usedOnStable(f *donav1.FailedRoute) bool { return f.GetStableSuccesses() >= provingFailures }
+
 // notTheClients reports whether a broken client cannot explain the failures.
 func notTheClients(f *donav1.FailedRoute) bool {
 	return f.GetRegressedClients() > 0 || f.GetClients() >= minAffected
@@ -147,11 +150,6 @@ func rejectionConcern(f *donav1.FailedRoute) Concern {
 		return Possible
 	}
 	return NoConcern
-}
-
-// mayBeMistakes reports whether one user may have tried a few wrong passwords, and given up.
-func mayBeMistakes(f *donav1.FailedRoute) bool {
-	return mayBlock(classify.ParseSymptom(f.GetSymptom())) && f.GetClients() == 1 && f.GetFailures() < 2*provingFailures
 }
 
 // trafficOf prefers the counts of a busy route, which include its visitors.

@@ -25,7 +25,8 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 	}
 	var visitors string
 	if a.Sticky {
-		people := min(a.ComparedClients, a.Compared) // some clients may have no request that was compared
+		// Some clients may have no request that was compared.
+		people := min(a.ComparedClients, a.Compared)
 		if n := c.GetAll().GetCanary().GetVisitors(); n > 0 { // a client counts again in each draw
 			people = min(people, n)
 		}

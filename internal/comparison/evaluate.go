@@ -118,7 +118,7 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Difference = difference(f.symptom, f.subject().GetRoute())
 		// Lost sessions need new draws even if another test has more evidence of their symptom.
 		a.Recurring = f.recurs() || lostSessions(c).concern >= Possible
-		a.Ordinary = f.kind == onlyFailed && mayBeMistakes(f.failed)
+		a.Ordinary = explainedByMistakes(c, f)
 	}
 	return a, f
 }

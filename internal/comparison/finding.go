@@ -217,8 +217,7 @@ func (f finding) recurs() bool {
 	}
 	if f.kind == onlyFailed { // a draw gives its clients a turn on stable, and others one on the canary
 		// After one or two failures, all regular users of the route may be on stable.
-		usedOnStable := f.failed.GetStableSuccesses() >= provingFailures
-		return f.failed.GetFailures() >= doubtFailures || usedOnStable
+		return f.failed.GetFailures() >= doubtFailures || usedOnStable(f.failed)
 	}
 	return f.kind == afterMoves || affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
 }
