@@ -199,7 +199,8 @@ func (in *Input) TimeToPromotion() time.Duration {
 	// While stable is down, the comparison omits the requests that fail over, so it understates the
 	// traffic. The length of the evidence step also depends on whether stable returns.
 	dependsOnStable := in.Fleet.StableDown && in.Step <= evidenceStep
-	openEnded := suspects || waits && (in.canaryUntried() || dependsOnStable)
+	unknownWait := in.canaryUntried() || dependsOnStable
+	openEnded := suspects || waits && unknownWait
 	if !measuring || openEnded || in.hasSharedFault() {
 		return 0
 	}
