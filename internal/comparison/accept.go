@@ -76,11 +76,7 @@ func spellPath(path string) string {
 func Differences(c *donav1.Comparison) (names []string) {
 	for _, t := range c.GetRoutes() {
 		for s := range classify.None {
-			affected := find(t.GetCanary(), s).GetRequests()
-			always := affected > 0 && affected == t.GetCanary().GetRequests()
-			neverOnStable := t.GetStable().GetRequests() > 0 && find(t.GetStable(), s) == nil
-			changed := always && neverOnStable && oftenIntended(s.String())
-			if changed || examine(c, t, s).concern >= Likely {
+			if routeChanged(t, s) || examine(c, t, s).concern >= Likely {
 				names = append(names, difference(s, t.GetRoute()))
 			}
 		}
@@ -92,6 +88,14 @@ func Differences(c *donav1.Comparison) (names []string) {
 		}
 	}
 	return classify.Uncovered(c.GetAccepted(), names)
+}
+
+// routeChanged reports whether the canary appears to have removed, protected or moved a route.
+func routeChanged(t *donav1.ComparedTraffic, s classify.Symptom) bool {
+	affected := find(t.GetCanary(), s).GetRequests()
+	always := affected > 0 && affected == t.GetCanary().GetRequests()
+	neverOnStable := t.GetStable().GetRequests() > 0 && find(t.GetStable(), s) == nil
+	return always && neverOnStable && oftenIntended(s.String())
 }
 
 // oftenIntended reports whether a symptom is that of a removed, protected or moved page.

@@ -3,6 +3,7 @@ package comparison
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -38,6 +39,9 @@ func (f finding) locate(c *donav1.Comparison) *donav1.ComparedTraffic {
 	if located.GetRoute() == "" && excess(route, s) > 0.7*max(excess(all, s), excess(located, s), 1) {
 		located = route
 	}
+	if located.GetRoute() == "" && f.concern == Proven {
+		located = cmp.Or(onlyChangedRoute(c, s), located)
+	}
 	if located.GetRoute() != "" {
 		own := located.GetCanary()
 		others := float64(all.GetCanary().GetRequests()) - float64(own.GetRequests())
@@ -46,6 +50,35 @@ func (f finding) locate(c *donav1.Comparison) *donav1.ComparedTraffic {
 		}
 	}
 	return located
+}
+
+// onlyChangedRoute returns a changed route if the canary otherwise has the symptom only where stable
+// has it too, and nil otherwise. By chance, a small canary can get many of a scanner's requests.
+func onlyChangedRoute(c *donav1.Comparison, s classify.Symptom) (changed *donav1.ComparedTraffic) {
+	var explained uint64
+	for _, route := range slices.Concat(c.GetRoutes(), c.GetRejectedRoutes()) {
+		affected := find(route.GetCanary(), s).GetRequests()
+		accepted := classify.Covers(c.GetAccepted(), difference(s, route.GetRoute()))
+		candidate := !accepted && affected >= minAffected && routeChanged(route, s)
+		switch {
+		case candidate && changed == nil:
+			changed = route
+			explained += affected
+		case usualOnRoute(route, s):
+			explained += affected
+		}
+	}
+	if explained < find(c.GetAll().GetCanary(), s).GetRequests() {
+		return nil
+	}
+	return changed
+}
+
+// usualOnRoute reports whether stable has the symptom too, and chance may explain a higher rate on the
+// canary. It counts requests, because a route's sample of clients can miss a real difference.
+func usualOnRoute(route *donav1.ComparedTraffic, s classify.Symptom) bool {
+	clearlyWorse := requestEvidence(route.GetPeriods(), s) >= math.Log(serviceEvidence)
+	return find(route.GetStable(), s) != nil && !clearlyWorse
 }
 
 // counts are the numbers in a reason.
