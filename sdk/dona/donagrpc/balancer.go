@@ -29,7 +29,6 @@ type connections struct {
 	byAddress map[string]*connection   // shared with pickers: replaced, never changed
 	unready   map[*connection]struct{} // of them
 	waiting   int                      // of those that are unready: they have not failed
-	problem   error                    // why there are no endpoints, or why the last connection failed
 }
 
 // connection is one to an address, shared by the endpoints that have it.
@@ -37,6 +36,9 @@ type connection struct {
 	sub    balancer.SubConn
 	ready  atomic.Bool // state is Ready, for pickers
 	failed atomic.Bool // since it was created or last ready, so calls do not wait for it
+
+	// lastError is set before failed, because older pickers also see that change.
+	lastError atomic.Pointer[error]
 
 	// Owned by the balancer.
 	ids     []string // of the endpoints at the address
@@ -96,7 +98,7 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 	return nil
 }
 
-// connection makes one, which is not opened yet. Without one the reason is kept.
+// connection creates a connection without opening it. It returns nil if gRPC rejects the request.
 func (b *connections) connection(a resolver.Address) *connection {
 	c := &connection{state: connectivity.Idle}
 	//nolint:staticcheck // there is no other way; one address is what it will take
@@ -105,7 +107,6 @@ func (b *connections) connection(a resolver.Address) *connection {
 		StateListener:      func(s balancer.SubConnState) { b.moved(a.Addr, c, s) },
 	})
 	if err != nil {
-		b.problem = err
 		return nil
 	}
 	c.sub = sub
@@ -145,8 +146,8 @@ func (b *connections) moved(address string, c *connection, s balancer.SubConnSta
 	case connectivity.Ready:
 		c.failed.Store(false)
 	case connectivity.TransientFailure:
+		c.lastError.Store(&s.ConnectionError)
 		c.failed.Store(true)
-		b.problem = s.ConnectionError
 		for _, id := range c.ids {
 			if refused := b.found.refused[id]; refused != nil && flight.Refused(s.ConnectionError) {
 				refused()
@@ -167,7 +168,6 @@ func (b *connections) ResolverError(err error) {
 	if b.found != nil {
 		return // go on by what is known
 	}
-	b.problem = err
 	b.cc.UpdateState(balancer.State{ConnectivityState: connectivity.TransientFailure, Picker: broken{errors.New(err.Error())}})
 }
 
@@ -176,7 +176,7 @@ func (b *connections) publish() {
 	if b.found == nil {
 		return
 	}
-	p := &picker{found: b.found, byAddress: b.byAddress, ready: len(b.byAddress) - len(b.unready), away: b.away(), problem: b.problem}
+	p := &picker{found: b.found, byAddress: b.byAddress, ready: len(b.byAddress) - len(b.unready), away: b.away()}
 	state := connectivity.TransientFailure
 	switch {
 	case p.ready > 0:

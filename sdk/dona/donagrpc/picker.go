@@ -22,7 +22,6 @@ type picker struct {
 	byAddress map[string]*connection
 	ready     int      // of them, those that were connected when the picker was made
 	away      []string // ids of endpoints that were not, when they are few
-	problem   error    // why the last connection failed
 
 	once sync.Once
 	down map[string][]string // by variant; see allDown
@@ -103,15 +102,19 @@ func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, ret
 // connection is charged with one failure per RPC.
 func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pick, h *history) error {
 	for turn := 0; ; turn++ {
-		if at := p.byAddress[pick.Endpoint.Address]; at == nil || !at.failed.Load() {
+		at := p.byAddress[pick.Endpoint.Address]
+		if at == nil || !at.failed.Load() {
 			return nil
 		}
+		cause := *at.lastError.Load()
 		req.Tried = append(slices.Clip(req.Tried), pick.Endpoint.ID)
 		if turn >= turns || len(p.away) > 0 {
 			req.Tried = append(req.Tried, p.allDown(pick.Endpoint.Variant)...)
 		}
 		next, err := p.service.Failover(ctx, req, pick.Decision)
-		if variant := pick.Endpoint.Variant; next.Endpoint.Variant == variant || ctx.Err() != nil || slices.Contains(h.unreachable, variant) || flight.Exhausted(p.problem) {
+		variant := pick.Endpoint.Variant
+		callersFault := ctx.Err() != nil || flight.Exhausted(cause)
+		if next.Endpoint.Variant == variant || callersFault || slices.Contains(h.unreachable, variant) {
 			pick.Cancel()
 		} else {
 			h.unreachable = append(slices.Clip(h.unreachable), variant)
@@ -120,10 +123,10 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 			p.calls.Begin(&c.Call)
 			c.end(flight.Unreachable, flight.Status{})
 		}
-		if unavailable(err) && p.problem != nil {
-			p.reportExhaustion(ctx, h)
+		if unavailable(err) && cause != nil {
+			p.reportExhaustion(ctx, h, cause)
 			// As text: a wrapped status would end calls that wait for readiness.
-			return fmt.Errorf("%w; last connection error: %s", err, p.problem.Error())
+			return fmt.Errorf("%w; last connection error: %s", err, cause.Error())
 		} else if err != nil {
 			return pickError(err)
 		}
@@ -132,8 +135,8 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 }
 
 // reportExhaustion counts an RPC as unroutable, once, if the caller lacks the resources to connect.
-func (p *picker) reportExhaustion(ctx context.Context, h *history) {
-	if h.unroutable || !flight.Exhausted(p.problem) {
+func (p *picker) reportExhaustion(ctx context.Context, h *history, cause error) {
+	if h.unroutable || !flight.Exhausted(cause) {
 		return
 	}
 	h.unroutable = true
