@@ -19,6 +19,10 @@ import (
 // moduleDirVariable names the Dodona source directory.
 const moduleDirVariable = "DONA_MODULE_DIR"
 
+// scriptAdvice is for users without a checkout.
+const scriptAdvice = "An analysis or a probe can also be a script, which requires no checkout: " +
+	"dona plugin install --plugin-dir DIR --exec NAME SCRIPT (see docs/guides/canary-checks.md)"
+
 // pluginName matches the plugin names that hosts accept.
 var pluginName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
 
@@ -68,8 +72,11 @@ points to it with a relative "replace" directive instead.`,
 				return cliapp.Failf("OUTPUT", "plugin new: %v", err)
 			}
 			object := map[string]any{"dir": o.Name, "kind": o.Kind, "files": files, "module_dir": o.Checkout}
-			return a.PrintResult(object, "wrote "+o.Name+"/: "+strings.Join(files, ", "),
-				"build and test it:  cd "+o.Name+" && make test")
+			lines := []string{"wrote " + o.Name + "/: " + strings.Join(files, ", "), "build and test it:  cd " + o.Name + " && make test"}
+			if o.Checkout == "" {
+				lines = append(lines, scriptAdvice)
+			}
+			return a.PrintResult(object, lines...)
 		},
 	}
 	cmd.Flags().StringVar(&checkout, "module-dir", "", "Dodona source directory (default $"+moduleDirVariable+", or the checkout whose bin/ contains this program)")
@@ -103,7 +110,7 @@ func findCheckout(a *cliapp.App, dir string) (string, error) {
 		if scaffold.OwnVersion() != "" {
 			return "", nil //nolint:nilerr // the module is downloaded instead
 		}
-		return "", cliapp.Configf("plugin new: cannot find the Dodona source tree; set --module-dir or %s", moduleDirVariable)
+		return "", cliapp.Configf("plugin new: cannot find the Dodona source tree; set --module-dir or %s. %s", moduleDirVariable, scriptAdvice)
 	}
 	return dir, nil
 }
