@@ -7,7 +7,6 @@ GO      ?= go
 BIN     := bin
 CACHE   := .cache
 BUF_VER := 1.75.0
-TOOL    := $(GO) tool -modfile=.ci/tools/go.mod
 
 # Every checkout shares the tools that .ci/install and npm put in the user's cache.
 USER_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/dodona
@@ -150,19 +149,20 @@ soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL 
 	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),4)
 
 .PHONY: api-check
-api-check: ## check the exported Go API against every release
+api-check: ## check the exported Go API against the newest release; accepts RELEASES=all
 	@.ci/compat api
 
 .PHONY: compat
-compat: api-check ## check stored data and clients against every release, and run the last release's CLI tests
+compat: api-check ## open every release's stored data, and test with the newest one's programs; accepts RELEASES=all
 	@.ci/install $(COMPAT_TOOLS) || true
 	@.ci/compat
 	@.ci/compat released-tests -short
 
 .PHONY: compat-full
-compat-full: api-check tools ## like compat, but also run the last release's system tests
+compat-full: tools ## like compat with RELEASES=all, but also run the last release's system tests
 	@.ci/install $(COMPAT_TOOLS) || true
-	@.ci/compat
+	@RELEASES=all .ci/compat api
+	@RELEASES=all .ci/compat
 	@.ci/compat released-tests
 
 .PHONY: test-dist
@@ -256,7 +256,7 @@ lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linte
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*')
 	$(GO) -C examples/bench vet ./...
 	$(GO) -C .ci/tools test ./conditions
-	lint=$$($(TOOL) -n golangci-lint); for module in . cmd/dona-kube .ci/dist; do \
+	lint=$$(.ci/linter); for module in . cmd/dona-kube .ci/dist; do \
 	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \
 	done
 

@@ -45,6 +45,7 @@ func output(t *testing.T, dir, program string, args ...string) string {
 type suite struct {
 	name, target string
 	paths        []string
+	inputs       []string // the paths after a +
 }
 
 // table returns the rows of .ci/suites, including that of *.
@@ -54,13 +55,23 @@ func table(t *testing.T) (suites []suite) {
 		switch {
 		case len(fields) == 0 || line[0] == '#':
 		case line[0] == ' ':
-			last := &suites[len(suites)-1]
-			last.paths = append(last.paths, fields...)
+			suites[len(suites)-1].add(fields)
 		default:
-			suites = append(suites, suite{fields[0], fields[1], fields[2:]})
+			suites = append(suites, suite{name: fields[0], target: fields[1]})
+			suites[len(suites)-1].add(fields[2:])
 		}
 	}
 	return suites
+}
+
+func (s *suite) add(paths []string) {
+	for _, path := range paths {
+		if input, ok := strings.CutPrefix(path, "+"); ok {
+			s.inputs = append(s.inputs, input)
+		} else {
+			s.paths = append(s.paths, path)
+		}
+	}
 }
 
 func suiteNames(t *testing.T) (names []string) {
@@ -98,6 +109,7 @@ func newCheckout(t *testing.T) *checkout {
 		c.write(".ci/"+name, read(t, root+"/.ci/"+name))
 	}
 	c.write(".ci/race-independent", "#!/bin/sh\nprintf '%s\\n' \"$@\" | grep -v /sdk/worker\n")
+	c.write("Makefile", read(t, root+"/Makefile"))
 	c.write("go.mod", "module example.com/m\n")
 	c.write(".gitignore", "/.cache/\n")
 	c.git("init", "-q")

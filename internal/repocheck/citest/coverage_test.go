@@ -18,7 +18,7 @@ func TestTableNamesRealPathsAndTargets(t *testing.T) {
 		if s.target != "-" && !strings.Contains(makefile, "\n"+s.target+":") {
 			t.Errorf("suite %s: make has no target %s", s.name, s.target)
 		}
-		for _, name := range s.paths {
+		for _, name := range slices.Concat(s.paths, s.inputs) {
 			if _, err := os.Stat(filepath.Join(root, name)); err != nil || path.Clean(name) != name {
 				t.Errorf("suite %s: %s does not exist, or is not a clean path", s.name, name)
 			}

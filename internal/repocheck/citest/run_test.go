@@ -22,6 +22,7 @@ func TestEverythingRunsOnceWithoutARecordAndWithAll(t *testing.T) {
 		c.expect("left out", r.suites(leftOut))
 		want := map[string]int{
 			"test": 1, "lint": 1, "cross": 1, "compat": 1, "api-check": 1, "proto-check": 1, "ui-check": 1, "dist-quick": 1,
+			"compat with all":                   1,
 			"race-quick example.com/m/host/api": 1, "test example.com/m/host/api": 0,
 			"race-quick example.com/m/sdk/worker": 1, "test example.com/m/sdk/worker": 1, // it depends on the detector
 			"race-quick example.com/m/builtin": 0, "test example.com/m/builtin": 1,
@@ -53,7 +54,7 @@ func TestEverythingRunsOnceWithoutARecordAndWithAll(t *testing.T) {
 
 func TestUnchangedSuitesTakeTurns(t *testing.T) {
 	c := passedCheckout(t)
-	rotating := slices.DeleteFunc(suiteNames(t), func(name string) bool { return name == "releases" })
+	rotating := slices.DeleteFunc(suiteNames(t), func(name string) bool { return name == "releases" || name == "upgrades" })
 	var turns []string
 	for range rotating {
 		r := c.run(0)
@@ -61,8 +62,8 @@ func TestUnchangedSuitesTakeTurns(t *testing.T) {
 		turns = append(turns, turn...)
 		c.expect("passed", r.suites(`=== passed suite (\w+)`), append(turn, "releases")...)
 		_, r.output, _ = strings.Cut(r.output, "The slowest packages")
-		c.expect("left out in the summary, or run", append(r.suites(leftOut), turn...), rotating...)
-		for _, call := range []string{"test", "lint", "compat", "test-long example.com/m"} {
+		c.expect("left out in the summary, or run", append(r.suites(leftOut), turn...), append(rotating, "upgrades")...)
+		for _, call := range []string{"test", "lint", "compat", "compat with the newest", "test-long example.com/m"} {
 			if r.count(call) != 1 {
 				t.Errorf("%s ran %d times", call, r.count(call))
 			}
@@ -87,6 +88,11 @@ func TestAChangeSelectsTheSuitesOfItsPath(t *testing.T) {
 	for path, want := range owners {
 		if slices.Contains(want, "*") {
 			want = suiteNames(t)
+		}
+		for _, s := range table(t) {
+			if slices.ContainsFunc(s.inputs, func(input string) bool { return strings.HasPrefix(path+"/", input+"/") }) {
+				want = append(want, s.name)
+			}
 		}
 		want = slices.DeleteFunc(want, func(name string) bool { return name == "releases" })
 		if isDir(t, path) {
@@ -176,7 +182,7 @@ func TestOnlyTheSuitesThatFailedRunAgain(t *testing.T) {
 		"package of a suite": {"cmd/dona/internal/setup", "test-long", []string{"website"}},
 		"quick test":         {"builtin", "test", nil},
 		"linter":             {"builtin", "lint", nil},
-		"compatibility":      {"builtin", "compat", nil},
+		"compatibility":      {"builtin", "compat", []string{"upgrades"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCheckout(t)
