@@ -15,6 +15,9 @@ import (
 
 var body = strings.Repeat("x", 2000)
 
+// faultHeader tells a simulated client that the release's fault has affected a response.
+const faultHeader = "Simulated-Fault"
+
 // ownRequest is the client number of a rehearsal.
 const ownRequest = -3
 
@@ -90,6 +93,12 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 		x.canaryAge = time.Since(s.firstCanary)
 		s.mu.Unlock()
 	}
+	if req.Body != nil {
+		_, err := io.Copy(io.Discard, req.Body)
+		if err := cmp.Or(err, req.Body.Close()); err != nil {
+			return nil, err
+		}
+	}
 	x = s.responseOf(x, variant != stable) // later versions behave as the canary does
 	select {
 	case <-time.After(x.latency):
@@ -106,7 +115,7 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	hasBody := req.Method != http.MethodHead && x.status != http.StatusNotModified
 	if n := min(x.bytes, len(body)); n > 0 && hasBody {
-		content := body[:n]
+		content := cmp.Or(x.json, body[:n])
 		if x.html {
 			content = "<" + content[1:]
 		}
@@ -118,6 +127,12 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 	// A proxy remembers only pages with a media type.
 	if x.html || s.rehearse && x.isPage() {
 		resp.Header.Set("Content-Type", "text/html")
+	}
+	if x.json != "" {
+		resp.Header.Set("Content-Type", "application/json")
+	}
+	if x.faulty {
+		resp.Header.Set(faultHeader, "1")
 	}
 	if x.stream {
 		events, w := io.Pipe()

@@ -3,6 +3,7 @@ package verdictsim
 import (
 	"math"
 	"math/rand/v2"
+	"net/http"
 	"path"
 	"time"
 )
@@ -22,6 +23,12 @@ type exchange struct {
 	location string
 	hops     int    // redirects that led to it
 	reached  string // the variant that got it first
+
+	// Only generated releases use these.
+	action     action
+	editHeader func(http.Header) // of the request
+	json       string            // the response's body
+	faulty     bool              // the response gets faultHeader
 
 	canary    bool
 	lastPage  string        // the variant of the client's previous page

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"math"
 	"math/rand/v2"
@@ -46,10 +47,13 @@ type scenario struct {
 	patience  time.Duration // after which a client gives up; 0 = never
 	before    time.Duration // how long stable has traffic before the rollout
 
+	proxyCount int // 0 = two
+
 	// countsHarm also calls the release's respond for requests that were not sent, so it does not
 	// suit a test that records requests there.
 	countsHarm bool
 
+	history  func(*simulation)                 // optional; spends the time before the rollout with other traffic
 	begin    func(*simulation)                 // optional; starts the rollout in another way
 	settings func(*donav1.StartRolloutRequest) // optional
 	reports  func(*donav1.CallOutcome)         // optional
@@ -97,7 +101,11 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 		s.startProxies()
 		if c.before > 0 {
 			s.started = time.Now().Add(c.before)
-			s.sendTraffic(c.before, func() bool { return true })
+			if c.history != nil {
+				c.history(s)
+			} else {
+				s.sendTraffic(c.before, always)
+			}
 			s.start()
 		}
 		test(t, s)
@@ -108,7 +116,7 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 func (s *simulation) startProxies() {
 	t := s.t
 	s.proxies = nil
-	for range 2 {
+	for range cmp.Or(s.proxyCount, 2) {
 		client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", "eu"), dona.WithLogger(slog.New(slog.DiscardHandler)))
 		must(t, err)
 		t.Cleanup(func() { _ = client.Close() })
@@ -223,11 +231,18 @@ func (s *simulation) newRequest(x *exchange) *http.Request {
 		req.Header = http.Header{"Sec-Fetch-Mode": {mode}, "Cookie": {s.cookies[x.client]}}
 		s.mu.Unlock()
 	}
+	if x.editHeader != nil {
+		x.editHeader(req.Header)
+	}
+	if payload := x.action.graphQL; payload != "" {
+		req.Body, req.ContentLength = io.NopCloser(strings.NewReader(payload)), int64(len(payload))
+	}
 	req.URL.Path, req.URL.RawQuery, _ = strings.Cut(x.path, "?")
 	return req.WithContext(context.WithValue(context.Background(), exchangeKey{}, x))
 }
 
-func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
+// send returns the first response, and the variant that gave it.
+func (s *simulation) send(proxy *dona.Ingress, x *exchange) (*httptest.ResponseRecorder, string) {
 	req := s.newRequest(x)
 	if s.patience > 0 {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -264,4 +279,5 @@ func (s *simulation) send(proxy *dona.Ingress, x *exchange) {
 		linked.method, linked.path, linked.bytes, linked.minor = http.MethodGet, link, len(body), false
 		s.send(proxy, &linked)
 	}
+	return response, result.Endpoint.Variant
 }

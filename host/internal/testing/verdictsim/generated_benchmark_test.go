@@ -1,0 +1,117 @@
+package verdictsim
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+)
+
+var releaseCount = flag.Uint64("releases", 0, "run this many generated releases, from -seed, and print their rates")
+
+// A releaseGroup is a row of the results. A release can be in several.
+type releaseGroup struct {
+	name     string
+	contains func(releasePlan) bool
+}
+
+func healthyGroups() []releaseGroup {
+	groups := []releaseGroup{
+		{"All", releasePlan.healthy},
+		{"Unchanged, without an outage", func(p releasePlan) bool { return p.healthy() && p.fix == "" && !p.hasOutage() }},
+		{"Unchanged, with an outage", func(p releasePlan) bool { return p.healthy() && p.fix == "" && p.hasOutage() }},
+	}
+	for _, f := range fixes {
+		groups = append(groups, releaseGroup{"With " + string(f), func(p releasePlan) bool { return p.fix == f }})
+	}
+	return groups
+}
+
+func faultyGroups() (groups []releaseGroup) {
+	add := func(name string, contains func(releasePlan) bool) {
+		groups = append(groups, releaseGroup{name, func(p releasePlan) bool { return !p.healthy() && contains(p) }})
+	}
+	add("All", func(releasePlan) bool { return true })
+	add("1 or 2 users", func(p releasePlan) bool { return p.users < 4 })
+	add("4 or more users, a route always fails", func(p releasePlan) bool { return p.users >= 4 && p.fault.share == 1 })
+	add("4 or more users, it fails half the time", func(p releasePlan) bool { return p.users >= 4 && p.fault.share < 1 })
+	add("Met during the steps", func(p releasePlan) bool { return p.fault.delay == 0 && p.absence == 0 })
+	add("Met when the users return", func(p releasePlan) bool { return p.absence > 0 })
+	add("Begins while the promoted version is in use", func(p releasePlan) bool { return p.fault.delay > 0 && p.absence == 0 })
+	for _, symptom := range slices.Sorted(maps.Keys(symptoms)) {
+		add("`"+symptom+"`", func(p releasePlan) bool { return p.fault.symptom == symptom })
+	}
+	return groups
+}
+
+// groupTotals counts each release once, as rolled back, stuck, warned about or quiet.
+type groupTotals struct {
+	releases, rolledBack, stuck, warned, quiet int
+
+	withOldPages     int   // releases that stayed promoted
+	failed           []int // of each release that was rolled back
+	promotionSeconds []int
+}
+
+func (g releaseGroup) totals(results map[uint64]releaseResult) (n groupTotals) {
+	for seed, r := range results {
+		if !g.contains(generateRelease(seed)) {
+			continue
+		}
+		n.releases++
+		switch {
+		case r.rolledBack:
+			n.rolledBack++
+			n.failed = append(n.failed, r.failed)
+		case r.stuck():
+			n.stuck++
+		case r.warning != "":
+			n.warned++
+		default:
+			n.quiet++
+		}
+		if !r.rolledBack && r.oldPages > 0 {
+			n.withOldPages++
+		}
+		if r.promotedAfter > 0 {
+			n.promotionSeconds = append(n.promotionSeconds, int(r.promotedAfter.Seconds()))
+		}
+	}
+	return n
+}
+
+func medianAndP95(values []int) string {
+	if len(values) == 0 {
+		return ""
+	}
+	slices.Sort(values)
+	return fmt.Sprintf("%d, %d", values[len(values)/2], values[len(values)*95/100])
+}
+
+// TestGeneratedReleases is a benchmark of the decision. With -v, it logs each plan and its result.
+func TestGeneratedReleases(t *testing.T) {
+	if *releaseCount == 0 {
+		t.Skip("run it with -releases N")
+	}
+	results := map[uint64]releaseResult{}
+	for seed := *firstSeed; seed < *firstSeed+*releaseCount; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			p := generateRelease(seed)
+			results[seed] = p.run(t)
+			t.Logf("seed=%d %s %s", seed, p, results[seed])
+		})
+	}
+	fmt.Println("| Healthy releases | Count | Rolled back | Stuck | Warned | Old version served pages | Seconds to promote: median, p95 |")
+	fmt.Println("|---|---|---|---|---|---|---|")
+	for _, group := range healthyGroups() {
+		n := group.totals(results)
+		fmt.Printf("| %s | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.stuck, n.warned, n.withOldPages, medianAndP95(n.promotionSeconds))
+	}
+	fmt.Println("\n| Faulty releases | Count | Rolled back | Stuck | Warned | Missed | Failed requests until the rollback: median, p95 |")
+	fmt.Println("|---|---|---|---|---|---|---|")
+	for _, group := range faultyGroups() {
+		n := group.totals(results)
+		fmt.Printf("| %s | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.stuck, n.warned, n.quiet, medianAndP95(n.failed))
+	}
+}

@@ -1,0 +1,147 @@
+package verdictsim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/host/rollout"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/explore"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// releaseResult is what an operator and the clients saw of a generated release.
+type releaseResult struct {
+	rolledBack    bool
+	promotedAfter time.Duration  // 0 = never
+	warning       string         // the first alarm, or the reason of the first hold
+	reason        string         // of the last state
+	canary        *donav1.Cohort // as the gate counted it during the steps
+	failed        int            // responses with the fault that reached a client
+	oldPages      int            // reads that the old version served after the promotion
+}
+
+func (r releaseResult) stuck() bool { return !r.rolledBack && r.promotedAfter == 0 }
+
+func (r releaseResult) String() string {
+	return fmt.Sprintf("rolled_back=%t promoted_after=%s failed=%d old_pages=%d warning=%q reason=%q",
+		r.rolledBack, r.promotedAfter, r.failed, r.oldPages, r.warning, r.reason)
+}
+
+// asNewSite applies the rollout settings that dona setup gives a new site.
+func asNewSite(r *donav1.StartRolloutRequest) {
+	r.Auto = true
+	r.Explore = explore.Links
+	r.BakeSeconds = new(uint32((24 * time.Hour).Seconds()))
+}
+
+// run follows a release until it is rolled back, the old version stops, or the time is up.
+func (p releasePlan) run(t *testing.T) releaseResult {
+	var site *generatedSite
+	var clients sync.WaitGroup
+	var stopClients context.CancelFunc
+	c := scenario{trace: publicPages, rehearse: true, settings: asNewSite, seed: p.seed, proxyCount: p.proxies, before: p.history}
+	c.history = func(s *simulation) {
+		site = newGeneratedSite(p, s, s.started)
+		s.release.respond = site.respond
+		ctx, cancel := context.WithCancel(s.t.Context())
+		stopClients = cancel
+		clients.Go(func() { site.runClients(ctx) })
+		time.Sleep(p.history)
+	}
+	c.run(t, func(_ *testing.T, s *simulation) {
+		defer clients.Wait()
+		defer stopClients()
+		for second := range (p.absence + p.observation) / time.Second {
+			time.Sleep(time.Second)
+			if site.observe() || second%30 == 0 && s.standbyStops() {
+				break
+			}
+		}
+		detail := s.detail()
+		site.result.reason, site.result.canary = detail.Status.Reason, detail.Comparison.GetAll().GetCanary()
+	})
+	return site.result
+}
+
+// observe records the state of the release, and reports whether it was rolled back.
+func (g *generatedSite) observe() bool {
+	s, r := g.sim, &g.result
+	warning := strings.Join(s.rollouts.Alarms(), "; ")
+	if r.warning == "" && s.count(rollout.Held) > 0 {
+		warning = "held: " + s.detail().Status.Reason
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	r.warning = cmp.Or(r.warning, warning)
+	if g.promoted.IsZero() && s.count(rollout.Promote) > 0 {
+		g.promoted = time.Now()
+		r.promotedAfter = time.Since(g.released)
+	}
+	r.rolledBack = s.count(rollout.Rollback) > 0
+	return r.rolledBack
+}
+
+func TestGeneratorCoversEveryKindOfRelease(t *testing.T) {
+	var plans []releasePlan
+	for seed := range uint64(300) {
+		p := generateRelease(seed)
+		if again := generateRelease(seed); again.String() != p.String() {
+			t.Fatalf("seed %d gives both %s and %s", seed, p, again)
+		}
+		plans = append(plans, p)
+	}
+	for _, group := range slices.Concat(healthyGroups(), faultyGroups()) {
+		if !slices.ContainsFunc(plans, group.contains) {
+			t.Errorf("no release is in the group %q", group.name)
+		}
+	}
+	for s := range classify.None {
+		if symptoms[s.String()] == nil {
+			t.Errorf("no fault has the symptom %s", s)
+		}
+	}
+}
+
+func busySite() releasePlan {
+	return releasePlan{seed: 1, users: 20, pause: 20 * time.Second, visitors: true, callers: 1, proxies: 2, history: 2 * time.Minute, observation: 30 * time.Minute}
+}
+
+func TestUneventfulGeneratedReleaseCountsNoHarm(t *testing.T) {
+	r := busySite().run(t)
+	harmless := r.failed == 0 && r.oldPages == 0 && r.warning == ""
+	if r.rolledBack || r.stuck() || !harmless {
+		t.Error(r)
+	}
+}
+
+// A fault that the gate saw as another symptom, or not at all, would falsify the figures.
+func TestGeneratedFaultsHaveTheirSymptoms(t *testing.T) {
+	for _, symptom := range slices.Sorted(maps.Keys(symptoms)) {
+		t.Run(symptom, func(t *testing.T) {
+			p := busySite()
+			p.fault = fault{symptom: symptom, action: everyAction, share: 1}
+			p.pause, p.history, p.observation = 3*time.Second, 10*time.Second, 100*time.Second
+			r := p.run(t)
+			counted := slices.ContainsFunc(r.canary.GetSymptoms(), func(c *donav1.SymptomCount) bool { return c.Symptom == symptom })
+			if !counted || r.failed == 0 {
+				t.Errorf("the gate counted %v: %s", r.canary.GetSymptoms(), r)
+			}
+		})
+	}
+}
+
+func TestLateGeneratedFaultIsFollowedThroughTheBake(t *testing.T) {
+	p := busySite()
+	p.fault = fault{symptom: "failure", action: everyAction, share: 1, delay: time.Minute}
+	if r := p.run(t); !r.rolledBack || r.promotedAfter == 0 || r.failed == 0 {
+		t.Error(r)
+	}
+}

@@ -1,0 +1,148 @@
+package verdictsim
+
+import (
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// An action is a request to the generated site, and what a healthy version does with it.
+type action struct {
+	name         string // of a valid request that a fault can break; otherwise empty
+	method, path string // the path's ID stands for a random number
+	graphQL      string // the request's body
+	status       int    // 0 = 200
+	afterFix     int    // the status that the new version returns on purpose; 0 = the same
+	sendsMail    bool
+	limited      bool // its client has a rate limit
+}
+
+var (
+	viewHome    = action{method: "GET", path: "/"}
+	viewArticle = action{method: "GET", path: "/articles/ID"}
+	logIn       = action{method: "POST", path: "/login"}
+	viewBoard   = action{name: "board", method: "GET", path: "/board"}
+	viewNote    = action{name: "note", method: "GET", path: "/notes/ID"}
+	saveNote    = action{name: "save", method: "POST", path: "/notes/ID"}
+	invite      = action{name: "invite", method: "POST", path: "/invite", sendsMail: true}
+	archiveNote = action{name: "archive", method: "POST", path: "/index.php?_action=archive"}
+	starNote    = action{name: "star", method: "POST", path: "/index.php?_action=star"}
+	listTags    = action{name: "tags", method: "POST", path: "/graphql", graphQL: `{"operationName":"Tags","query":"query Tags { tags }"}`}
+	addTag      = action{name: "add tag", method: "POST", path: "/graphql", graphQL: `{"operationName":"AddTag","query":"mutation AddTag { addTag }"}`}
+	listItems   = action{name: "items", method: "GET", path: "/api/items"}
+	createItem  = action{name: "create item", method: "POST", path: "/api/items"}
+)
+
+// invalid returns a request to the same route that gets a status from every version.
+func (a action) invalid(status int) action {
+	a.name, a.status = "", status
+	return a
+}
+
+// fixed returns a request to the same route that only the new version rejects, on purpose.
+func (a action) fixed(status int) action {
+	a.name, a.afterFix = "", status
+	return a
+}
+
+// publicPages are all that a rehearsal sees of the site.
+var publicPages = newTrace("public", []request{{method: "GET", path: "/", status: 200, bytes: 2000, latency: 40 * time.Millisecond}})
+
+// symptoms give a response each of the gate's symptoms.
+var symptoms = map[string]func(*exchange){
+	"failure":       func(x *exchange) { x.status = http.StatusInternalServerError },
+	"not-found":     func(x *exchange) { x.status = http.StatusNotFound },
+	"denied":        func(x *exchange) { x.status = http.StatusForbidden },
+	"client-error":  func(x *exchange) { x.status = http.StatusBadRequest },
+	"redirect-loop": func(x *exchange) { x.status, x.location = http.StatusFound, x.path },
+	"redirect":      func(x *exchange) { x.status, x.location = http.StatusFound, "/login" },
+	"empty":         func(x *exchange) { x.bytes, x.json = 0, "" },
+	"graphql-error": func(x *exchange) { x.json = `{"data":null,"errors":[{"message":"failed"}]}` },
+	"slow":          func(x *exchange) { x.latency += 800 * time.Millisecond },
+}
+
+type outage struct {
+	begin, end time.Time
+	onlyMail   bool // otherwise the database is down
+}
+
+// generatedSite is the application of a releasePlan, in both versions.
+type generatedSite struct {
+	plan     releasePlan
+	sim      *simulation
+	released time.Time
+	outages  []outage
+
+	invalidFormStatus int
+	limitStatus       int
+	limits            map[bool]*rate.Limiter // each version counts for itself
+
+	mu       sync.Mutex
+	promoted time.Time
+	result   releaseResult
+}
+
+func newGeneratedSite(p releasePlan, s *simulation, released time.Time) *generatedSite {
+	random := rand.New(rand.NewPCG(p.seed, 4))
+	g := &generatedSite{
+		plan: p, sim: s, released: released,
+		invalidFormStatus: choose(random, 200, 400, 422),
+		limitStatus:       choose(random, 429, 503),
+		limits:            map[bool]*rate.Limiter{false: rate.NewLimiter(2, 1), true: rate.NewLimiter(2, 1)},
+	}
+	addOutage := func(m mishap, duration time.Duration) {
+		if p.has(m) {
+			g.outages = append(g.outages, outage{g.timeOf(m), g.timeOf(m).Add(duration), random.IntN(2) == 0})
+		}
+	}
+	addOutage(shortOutage, between(random, 6*time.Second, 40*time.Second))
+	addOutage(longOutage, between(random, 3*time.Minute, 20*time.Minute))
+	return g
+}
+
+func (g *generatedSite) timeOf(m mishap) time.Time {
+	return g.released.Add(g.plan.absence + g.plan.mishaps[m])
+}
+
+// sincePromotion is negative until the promotion.
+func (g *generatedSite) sincePromotion() time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.promoted.IsZero() {
+		return -1
+	}
+	return time.Since(g.promoted)
+}
+
+func (g *generatedSite) respond(x *exchange) {
+	switch a := x.action; {
+	case a.limited && !g.limits[x.canary].Allow():
+		x.status = g.limitStatus
+	case g.isDown(a):
+		x.status = http.StatusInternalServerError
+	case x.canary && a.afterFix != 0:
+		x.status = a.afterFix
+	case x.canary && g.isBroken(a) && x.dice < g.plan.fault.share:
+		symptoms[g.plan.fault.symptom](x)
+		x.faulty = true
+	}
+}
+
+func (g *generatedSite) isDown(a action) bool {
+	for _, o := range g.outages {
+		running := time.Since(o.begin) >= 0 && time.Until(o.end) > 0
+		if running && (a.sendsMail || !o.onlyMail) {
+			return true
+		}
+	}
+	return false
+}
+
+func (g *generatedSite) isBroken(a action) bool {
+	f := g.plan.fault
+	affected := a.name != "" && (f.action == a.name || f.action == everyAction)
+	return affected && (f.delay == 0 || g.sincePromotion() >= f.delay)
+}
