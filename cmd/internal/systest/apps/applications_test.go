@@ -27,11 +27,10 @@ type application struct {
 	database string // runs beside the versions, and listens on $DATA/db.sock
 	prepare  string // runs once, after the build of the old version
 	serve    string
-	health   string   // a path for the health check, if the application listens before it can respond
-	seed     client   // stores the site's content through the old version
-	visit    client   // what each visitor does
-	rollout  string   // more settings for TestExplore, in YAML's flow style
-	runFlags []string // more flags of dona run
+	health   string // a path for the health check, if the application listens before it can respond
+	seed     client // stores the site's content through the old version
+	visit    client // what each visitor does
+	rollout  string // more settings for TestExplore, in YAML's flow style
 
 	mistakes []change // the visit, or else the usage, must fail with each of these
 	healthy  []change
@@ -41,10 +40,13 @@ type application struct {
 type finding int
 
 const (
-	byDefault   finding = iota // the usage if there is one, and otherwise any rehearsal
-	byExploring                // only a rehearsal with explore: browser
+	// TestReleases: the usage if there is one, and otherwise the rehearsal.
+	byDefault finding = iota
+	// TestExplore: only a rehearsal with explore: browser.
+	byExploring
+	// Both tests, because they reach it in different ways: through the visitors' requests, and
+	// through a page's scripts, a listed path or explore_login.
 	byExploringOrUsage
-	byVisitedPages // only a rehearsal that knows the visitors' requests
 )
 
 // A change alters the deployment of the new version.
@@ -124,7 +126,7 @@ var applications = []application{
 		visit: all(call("/products", ""), call("/products/1", ""), call("/orders", `{"product": 1}`)),
 		mistakes: []change{
 			{name: "no-cors", env: "FLAGS=--noCors"},
-			{name: "empty-database", after: `cp empty.json db.json`},
+			{name: "empty-database", after: `cp empty.json db.json`, found: byExploringOrUsage},
 			{name: "read-only", env: "FLAGS=--read-only", excuse: notPublic},
 		},
 	},
@@ -136,7 +138,7 @@ var applications = []application{
 		visit:   all(open("/sensors", "#sensors"), open("/", ".red-ui-flow-node")),
 		rollout: `rehearse_paths: [/sensors]`,
 		mistakes: []change{
-			{name: "no-flows", after: `rm flows.json`},
+			{name: "no-flows", after: `rm flows.json`, found: byExploringOrUsage},
 			{name: "wrong-admin-root", env: "FLAGS=-D httpAdminRoot=/admin"},
 		},
 	},
@@ -154,8 +156,8 @@ var applications = []application{
 		rollout: `rehearse_paths: [/api/v1/label/job/values]`,
 		mistakes: []change{
 			{name: "wrong-route-prefix", env: "FLAGS=--web.route-prefix=/prometheus"},
-			{name: "no-scrape-jobs", after: `echo 'scrape_configs: []' >prometheus.yml`},
-			{name: "wrong-cors-origin", env: "FLAGS=--web.cors.origin=https://staging.example.com", found: byVisitedPages},
+			{name: "no-scrape-jobs", after: `echo 'scrape_configs: []' >prometheus.yml`, found: byExploringOrUsage},
+			{name: "wrong-cors-origin", env: "FLAGS=--web.cors.origin=https://staging.example.com"},
 		},
 	},
 	{
@@ -168,7 +170,7 @@ var applications = []application{
 		serve: `exec nginx -p $PWD -c nginx.conf -e stderr`,
 		visit: open("/", ".opblock"),
 		mistakes: []change{
-			{name: "no-specification", after: `rm public/openapi.json`},
+			{name: "no-specification", after: `rm public/openapi.json`, found: byExploringOrUsage},
 			{name: "no-media-types", env: "TYPES="},
 			{name: "directory-listing", env: "ROOT=."},
 		},
@@ -184,8 +186,8 @@ var applications = []application{
 		visit: command(`npm install --registry $SITE --prefix . part`),
 		mistakes: []change{
 			{name: "wrong-url-prefix", env: "URL_PREFIX=/npm/"},
-			{name: "empty-storage", env: "STORAGE=./storage"},
-			{name: "login-required", env: "ACCESS=authenticated"},
+			{name: "empty-storage", env: "STORAGE=./storage", found: byExploringOrUsage},
+			{name: "login-required", env: "ACCESS=authenticated", found: byExploringOrUsage},
 		},
 	},
 	{
@@ -212,7 +214,7 @@ var applications = []application{
 		serve: `exec caddy run`,
 		visit: open("/", "h1#handbook"),
 		mistakes: []change{
-			{name: "no-content", after: `rm public/README.md`},
+			{name: "no-content", after: `rm public/README.md`, found: byExploringOrUsage},
 			{name: "wrong-domain", env: "DOMAIN=staging.example.com"},
 			{name: "no-library", after: `rm -r public/lib`},
 		},
@@ -244,7 +246,7 @@ var applications = []application{
 		mistakes: []change{
 			{name: "token-required", env: "TOKEN=" + password},
 			{name: "wrong-host-name", env: "DOMAIN=staging.example.com"},
-			{name: "empty-directory", after: `rm notebooks/*`},
+			{name: "empty-directory", after: `rm notebooks/*`, found: byExploringOrUsage},
 		},
 	},
 	{

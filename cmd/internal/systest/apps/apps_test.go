@@ -5,6 +5,7 @@
 package apps
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -20,11 +21,18 @@ const (
 	puppeteer = "npm puppeteer-core@24.10.0"
 	password  = "only-for-tests"
 
-	// A release mostly waits, except while its site starts.
-	maxStarting = 2
+	// A release mostly waits, except while its site starts. .ci/apps runs several processes, each
+	// with this limit.
+	maxStarting = 1
 
-	// Visitors come often while a mistake should be found, and then as on a quiet site.
+	// How long the traffic continues after a promotion, unless the version is rolled back.
+	healthyBake = 2 * time.Minute
+	brokenBake  = 10 * time.Minute
+
 	rollbackLimit = time.Minute
+
+	// Visitors come often during the steps of a rollout, and then as on a quiet site.
+	busyTime      = 3 * time.Minute
 	busyInterval  = 10 * time.Second
 	quietInterval = time.Minute
 )
@@ -46,6 +54,18 @@ func install(t *testing.T, packages string) string {
 		t.Fatalf("cannot install %s: %v\n%s", packages, err, &log)
 	}
 	return strings.TrimSpace(string(directory))
+}
+
+// TestJobs prints the jobs of .ci/apps, in the order in which they start. TestBake is first, so that
+// other jobs run during its night.
+func TestJobs(t *testing.T) {
+	requireTarget(t)
+	fmt.Println("job Bake", django.name)
+	fmt.Println("job TwoTabs", nextjs.name)
+	for _, app := range applications {
+		fmt.Println("job Releases", app.name)
+		fmt.Println("job Explore", app.name)
+	}
 }
 
 // TestInstall downloads everything that TestReleases requires.
@@ -77,7 +97,7 @@ func requireOnlyLoopback(t *testing.T) {
 func TestReleases(t *testing.T) {
 	requireTarget(t)
 	requireOnlyLoopback(t)
-	cluster := systest.New(t, systest.Programs(t)).StartClusterOn(nil, "", "host")
+	cluster := startHost(t, "")
 	browser := startBrowser(t, cluster.System)
 
 	var results table
@@ -124,7 +144,7 @@ func TestReleases(t *testing.T) {
 // visitInTurn is the traffic of a release: one visit, and the time until the next.
 func (s *site) visitInTurn(n int, elapsed time.Duration) (time.Duration, error) {
 	err := s.app.visit(s.visitors[n%len(s.visitors)])
-	if elapsed < rollbackLimit {
+	if elapsed < busyTime {
 		return busyInterval, err
 	}
 	return quietInterval, err
@@ -138,7 +158,7 @@ func (m change) traffic(s *site) traffic {
 }
 
 func (m change) releaseHealthy(s *site) result {
-	r := s.release(m, m.traffic(s))
+	r := s.release(m, healthyBake, m.traffic(s))
 	r.missed = r.verdict != promoted
 	if r.missed {
 		s.t.Errorf("a healthy upgrade was not promoted: %s: %s", r.verdict, r.reason)
@@ -154,7 +174,7 @@ func (m change) releaseHealthy(s *site) result {
 }
 
 func (m change) releaseBroken(s *site) result {
-	r := s.release(m, m.traffic(s))
+	r := s.release(m, brokenBake, m.traffic(s))
 	r.harmed = s.canaryRequests(0)
 	r.missed = r.verdict != rolledBack
 	r.excuse = m.excuse
@@ -165,6 +185,8 @@ func (m change) releaseBroken(s *site) result {
 	case m.excuse != "":
 	case m.usage != nil:
 		m.usage.checkFailures(s, r)
+	case !r.byRehearsal:
+		s.t.Errorf("the rehearsal did not find the mistake: %s", r.reason)
 	case r.harmed > 0:
 		s.t.Errorf("%d requests reached the broken version", r.harmed)
 	case r.elapsed > rollbackLimit:

@@ -59,7 +59,7 @@ func saveGroup(v *visitor) error {
 	return submitDjangoForm(v, groupForm, url.Values{"name": {rand.Text()}}, "was added successfully")
 }
 
-// A nightSite is Django's admin, with the rollout flags of dona setup and a host of its own.
+// A nightSite is Django's admin, with a host of its own.
 type nightSite struct {
 	*site
 	mail   *systest.Process
@@ -67,7 +67,7 @@ type nightSite struct {
 }
 
 func startNightSite(t *testing.T) *nightSite {
-	cluster := systest.New(t, systest.Programs(t)).StartClusterOn(nil, "", "host")
+	cluster := startHost(t, "")
 	mailAddress := cluster.Address()
 	mailHost, mailPort, err := net.SplitHostPort(mailAddress)
 	systest.Must(t, err)
@@ -75,7 +75,6 @@ func startNightSite(t *testing.T) *nightSite {
 
 	app := django
 	app.visit = read("/", "login-form")
-	app.runFlags = []string{"--explore", "links", "--bake", "24h"}
 	app.build += fmt.Sprintf(`
 		echo 'import notify' >>urls.py
 		echo 'EMAIL_HOST, EMAIL_PORT = "%s", %s' >>settings.py`, mailHost, mailPort)

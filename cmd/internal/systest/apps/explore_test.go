@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -18,11 +17,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-const (
-	// maxExploring is how many hosts rehearse at a time, each with one browser.
-	maxExploring = 3
-	rehearsed    = "PASSED"
-)
+const rehearsed = "PASSED"
 
 // untidy has an old exception, a dead image, changing content, a cookie banner, a WebSocket, endless
 // polling and a script from another host.
@@ -43,30 +38,22 @@ var untidy = application{
 func TestExplore(t *testing.T) {
 	requireTarget(t)
 	requireOnlyLoopback(t)
-	browser := startBrowser(t, systest.New(t, systest.Programs(t)))
+	browser := startBrowser(t, systest.New(t, ""))
 	var results table
-	var running sync.WaitGroup
-	slots := make(chan struct{}, maxExploring)
 	for _, app := range applications {
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			t.Run(app.name, func(t *testing.T) {
-				s := startUnvisitedSite(t, browser, app)
-				s.exploreAll(&results, rehearsed, append([]change{{name: "healthy"}}, app.healthy...))
-				s.exploreAll(&results, rolledBack, app.mistakes)
-			})
+		t.Run(app.name, func(t *testing.T) {
+			s := startUnvisitedSite(t, browser, app)
+			s.exploreAll(&results, rehearsed, append([]change{{name: "healthy", found: byExploringOrUsage}}, app.healthy...))
+			s.exploreAll(&results, rolledBack, app.mistakes)
 		})
 	}
-	running.Wait()
 	systest.Must(t, results.print(os.Stdout))
 }
 
 func startUnvisitedSite(t *testing.T, browser string, app application) *site {
-	settings := fmt.Sprintf("plugins: {analysis: {%s: {secrets: {%s: %s}}}}", rehearsal.Provider, app.name, password)
-	cluster := systest.New(t, systest.Programs(t)).StartClusterOn(nil, settings, "host")
+	cluster := startHost(t, fmt.Sprintf("analysis: {%s: {secrets: {%s: %s}}}", rehearsal.Provider, app.name, password))
 	s := newSite(t, cluster, browser, app, app.name)
-	s.runFlags = []string{"--explore", "browser", "--rehearse-url", "http://" + s.host}
+	s.runFlags = []string{"--explore", "browser"}
 	owner := s.newVisitor(s.startOldVersion().address)
 	systest.Eventually(t, owner.reachSite)
 	if app.seed != nil {
@@ -78,17 +65,9 @@ func startUnvisitedSite(t *testing.T, browser string, app application) *site {
 	return s
 }
 
-// showsOnAPage reports whether opening the linked and the listed pages decides about a change.
-func (m change) showsOnAPage() bool {
-	if m.found == byDefault {
-		return m.usage == nil && m.excuse == ""
-	}
-	return m.found != byVisitedPages
-}
-
 func (s *site) exploreAll(results *table, want string, changes []change) {
 	for _, m := range changes {
-		if !m.showsOnAPage() {
+		if m.found == byDefault {
 			continue
 		}
 		s.t.Run(m.name, func(t *testing.T) {

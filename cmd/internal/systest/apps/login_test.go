@@ -32,7 +32,7 @@ func releaseBehindLogin(s *site) result {
 			systest.Must(s.t, open(path, loggedIn)(v))
 		}
 	}
-	r := s.release(change{env: "DATABASE=empty.sqlite3"}, func(n int, _ time.Duration) (time.Duration, error) {
+	r := s.release(change{env: "DATABASE=empty.sqlite3"}, brokenBake, func(n int, _ time.Duration) (time.Duration, error) {
 		view := open(adminPages[n%len(adminPages)], loggedIn)
 		return quietInterval, view(s.visitors[n%len(s.visitors)])
 	})

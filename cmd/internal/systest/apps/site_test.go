@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -30,7 +31,7 @@ const (
 	reportTime   = 15 * time.Second // for the proxy to report the visits before a release
 )
 
-// A site is one service with its own proxy and the default rollout settings.
+// A site is one service with its own proxy and the settings of dona setup.
 type site struct {
 	systest.Cluster
 	t        *testing.T
@@ -77,8 +78,10 @@ func (s *site) startOldVersion() version {
 func startSite(t *testing.T, cluster *systest.Cluster, browser string, app application, m change) *site {
 	s := newSite(t, cluster, browser, app, app.name+"-"+m.name)
 	s.proxy = s.Address()
-	s.Start(s.name+"-proxy", nil, s.Program("dona"), "proxy", "--host", s.Hosts[0].GRPC, "--identity", s.Enroll(s.name+"-proxy", "svc/edge"),
-		"--listen", s.proxy, "--service", s.name, "--sticky", "--no-via", "--access-log", s.Path(s.name, "access.log"))
+	args := []string{"proxy", "--host", s.Hosts[0].GRPC, "--identity", s.Enroll(s.name+"-proxy", "svc/edge"),
+		"--listen", s.proxy, "--service", s.name, "--access-log", s.Path(s.name, "access.log")}
+	args = append(args, strings.Fields(readSetupSettings(t).ProxyFlags)...)
+	s.Start(s.name+"-proxy", nil, s.Program("dona"), args...)
 
 	s.startOldVersion()
 	count := visitorCount
@@ -174,12 +177,14 @@ func (v version) awaitListener(t *testing.T) {
 // run starts a version under dona run, and waits until it listens.
 func (s *site) run(v version) {
 	args := []string{"run", s.name, "--host", s.Hosts[0].GRPC, "--identity", s.identity,
-		"--variant", v.variant, "--address", v.address, "--rehearse"}
+		"--variant", v.variant, "--address", v.address, "--rehearse-url", "http://" + s.host}
 	if s.app.health != "" {
 		args = append(args, "--health", s.app.health, "--health-interval", "10s", "--health-timeout", "1m")
 	}
-	args = slices.Concat(args, s.app.runFlags, s.runFlags, []string{"--", "bash"})
-	process := s.Start(s.name+"-"+v.variant, v.env, s.Program("dona"), append(args, v.script(s.app.serve)...)...)
+	args = slices.Concat(args, s.runFlags, []string{"--", "bash"})
+	// Setup passes its flags in this variable, so that the command line overrides them.
+	env := append(slices.Clone(v.env), "DONA_RUN_FLAGS="+readSetupSettings(s.t).RunFlags)
+	process := s.Start(s.name+"-"+v.variant, env, s.Program("dona"), append(args, v.script(s.app.serve)...)...)
 	s.versions = append(s.versions, process)
 	v.awaitListener(s.t)
 }
@@ -193,9 +198,9 @@ func (s *site) stopVersions() {
 // traffic makes the nth visit of a release, and returns the time from its start to the next one.
 type traffic func(n int, elapsed time.Duration) (time.Duration, error)
 
-// release starts the new version, and sends traffic until the rollout has a verdict. The clock
-// starts when the new version listens.
-func (s *site) release(m change, visit traffic) (r result) {
+// release starts the new version, and sends traffic until it is rolled back or has baked for the
+// given time. The clock starts when the new version listens, and stops at the last verdict.
+func (s *site) release(m change, bake time.Duration, visit traffic) (r result) {
 	next := s.build("v2", s.app.new, m)
 	time.Sleep(reportTime)
 	s.run(next)
@@ -210,28 +215,60 @@ func (s *site) release(m change, visit traffic) (r result) {
 		ended <- time.Since(start)
 	}()
 
-	for r.elapsed == 0 {
+	var nextVisit time.Time
+	visitIfDue := func() {
 		began := time.Now()
+		if began.Before(nextVisit) {
+			return
+		}
 		interval, err := visit(r.visits, began.Sub(start))
+		nextVisit = began.Add(interval)
 		r.visits++
 		if err != nil {
 			r.failedVisits++
 			s.t.Logf("the visit at %.0f s failed: %v", began.Sub(start).Seconds(), err)
 		}
+	}
+	untilNextVisit := func() time.Duration { return max(time.Until(nextVisit), time.Second) }
+	for r.elapsed == 0 {
+		visitIfDue()
 		select {
 		case r.elapsed = <-ended:
-		case <-time.After(max(time.Until(began.Add(interval)), time.Second)):
+		case <-time.After(untilNextVisit()):
 		}
 	}
-
 	s.t.Log("\n" + watch.Output())
+	status := s.readVerdict(&r)
+	if r.verdict == promoted && status.GetBake().GetFallback() != "v1" {
+		s.t.Error("v2 was promoted without v1 as its fallback")
+	}
+
+	deadline := time.Now().Add(bake)
+	for r.verdict == promoted && time.Now().Before(deadline) {
+		visitIfDue()
+		time.Sleep(min(untilNextVisit(), busyInterval))
+		s.readVerdict(&r)
+		if r.verdict != promoted {
+			r.elapsed = time.Since(start)
+			r.reason = "during the bake: " + r.reason
+		}
+	}
+	return r
+}
+
+// readVerdict updates a result from the report on v2, and returns that rollout's status.
+func (s *site) readVerdict(r *result) *donav1.RolloutStatus {
 	detail := &donav1.RolloutDetail{}
 	report := s.MustDona("rollout report --json --variant v2", s.name)
 	s.Write(filepath.Join(s.name, "report.json"), string(report))
 	systest.Must(s.t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(report, detail))
-	r.verdict = strings.TrimPrefix(detail.GetStatus().GetState().String(), "STATE_")
-	r.reason, _, _ = strings.Cut(detail.GetStatus().GetReason(), "; if that is intended")
-	return r
+	status := detail.GetStatus()
+	r.verdict = strings.TrimPrefix(status.GetState().String(), "STATE_")
+	r.reason, _, _ = strings.Cut(status.GetReason(), "; if that is intended")
+	r.byRehearsal = slices.ContainsFunc(status.GetAnalysis(), func(check *donav1.AnalysisResult) bool {
+		return check.Name == rehearsal.CheckName && check.Verdict == donav1.Verdict_VERDICT_BREACH
+	})
+	return status
 }
 
 // canaryRequests counts the visitors' requests to v2 in the proxy's access log. A status other than 0

@@ -19,6 +19,7 @@ type result struct {
 	harmed               int // visitors' requests that reached a broken version
 	visits, failedVisits int
 	excuse               string // why the verdict may be wrong
+	byRehearsal          bool   // the rehearsal found a difference
 	missed               bool   // the verdict is wrong
 }
 

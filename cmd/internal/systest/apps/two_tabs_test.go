@@ -19,7 +19,7 @@ func TestTwoTabs(t *testing.T) {
 
 // A user writes a message on v1, opens a second tab on the canary, and then sends the message.
 func sendFromOlderTab(t *testing.T) {
-	cluster := systest.New(t, systest.Programs(t)).StartClusterOn(nil, "", "host")
+	cluster := startHost(t, "")
 	app := nextjs
 	app.visit = readShop
 	s := startSite(t, cluster, "", app, change{name: "two-tabs"})
