@@ -44,8 +44,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// coveringSeeds have every action and operation between them.
-var coveringSeeds = []uint64{70, 486, 921, 1943, 2015, 3078, 3086, 3557, 3662, 3884, 4676, 5899}
+// coveringSeeds have every action and operation between them, and sites with and without bake.
+var coveringSeeds = []uint64{70, 921, 1943, 2015, 3078, 3086, 3557, 3884, 4676, 5899, 10087, 52696}
 
 func selectedSeeds() (seeds []uint64, err error) {
 	if *firstSeed == "cover" {
@@ -74,6 +74,15 @@ func TestCoveringSeeds(t *testing.T) {
 	}
 	if len(missing) > 0 {
 		t.Errorf("no covering seed has %q; find one with -scenarios", missing)
+	}
+	for _, bakes := range []bool{false, true} {
+		releases := func(seed uint64) bool {
+			s := newScenario(seed)
+			return s.operation == "two-releases" && s.bakes() == bakes
+		}
+		if !slices.ContainsFunc(coveringSeeds, releases) {
+			t.Errorf("no covering seed has two-releases with bake=%t", bakes)
+		}
 	}
 }
 
