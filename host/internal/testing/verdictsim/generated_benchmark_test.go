@@ -45,9 +45,11 @@ func faultyGroups() (groups []releaseGroup) {
 	return groups
 }
 
-// groupTotals counts each release once, as rolled back, stuck, warned about or quiet.
+// groupTotals counts each release once, by the first of these outcomes that applies.
 type groupTotals struct {
-	releases, rolledBack, stuck, warned, quiet int
+	releases int
+
+	otherCause, rolledBack, stuck, warned, quiet int
 
 	withOldPages     int   // releases that stayed promoted
 	failed           []int // of each release that was rolled back
@@ -61,6 +63,8 @@ func (g releaseGroup) totals(results map[uint64]releaseResult) (n groupTotals) {
 		}
 		n.releases++
 		switch {
+		case r.otherCause:
+			n.otherCause++
 		case r.rolledBack:
 			n.rolledBack++
 			n.failed = append(n.failed, r.failed)
@@ -108,10 +112,10 @@ func TestGeneratedReleases(t *testing.T) {
 		n := group.totals(results)
 		fmt.Printf("| %s | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.stuck, n.warned, n.withOldPages, medianAndP95(n.promotionSeconds))
 	}
-	fmt.Println("\n| Faulty releases | Count | Rolled back | Stuck | Warned | Missed | Failed requests until the rollback: median, p95 |")
-	fmt.Println("|---|---|---|---|---|---|---|")
+	fmt.Println("\n| Faulty releases | Count | Rolled back | Rolled back for another cause | Stuck | Warned | Missed | Failed requests until the rollback: median, p95 |")
+	fmt.Println("|---|---|---|---|---|---|---|---|")
 	for _, group := range faultyGroups() {
 		n := group.totals(results)
-		fmt.Printf("| %s | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.stuck, n.warned, n.quiet, medianAndP95(n.failed))
+		fmt.Printf("| %s | %d | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.otherCause, n.stuck, n.warned, n.quiet, medianAndP95(n.failed))
 	}
 }

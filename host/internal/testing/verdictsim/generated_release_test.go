@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -20,8 +21,9 @@ import (
 // releaseResult is what an operator and the clients saw of a generated release.
 type releaseResult struct {
 	rolledBack    bool
+	otherCause    bool           // a faulty release was rolled back, but not for its fault
 	promotedAfter time.Duration  // 0 = never
-	warning       string         // the first alarm, or the reason of the first hold
+	warning       string         // the first alarm, or the reason of the first hold; see mayDescribeFault
 	reason        string         // of the last state
 	canary        *donav1.Cohort // as the gate counted it during the steps
 	failed        int            // responses with the fault that reached a client
@@ -31,8 +33,8 @@ type releaseResult struct {
 func (r releaseResult) stuck() bool { return !r.rolledBack && r.promotedAfter == 0 }
 
 func (r releaseResult) String() string {
-	return fmt.Sprintf("rolled_back=%t promoted_after=%s failed=%d old_pages=%d warning=%q reason=%q",
-		r.rolledBack, r.promotedAfter, r.failed, r.oldPages, r.warning, r.reason)
+	return fmt.Sprintf("rolled_back=%t other_cause=%t promoted_after=%s failed=%d old_pages=%d warning=%q reason=%q",
+		r.rolledBack, r.otherCause, r.promotedAfter, r.failed, r.oldPages, r.warning, r.reason)
 }
 
 // asNewSite applies the rollout settings that dona setup gives a new site.
@@ -67,6 +69,7 @@ func (p releasePlan) run(t *testing.T) releaseResult {
 		}
 		detail := s.detail()
 		site.result.reason, site.result.canary = detail.Status.Reason, detail.Comparison.GetAll().GetCanary()
+		site.result.otherCause = site.result.rolledBack && !p.healthy() && !site.mayDescribeFault(detail.Status.Reason)
 	})
 	return site.result
 }
@@ -74,19 +77,58 @@ func (p releasePlan) run(t *testing.T) releaseResult {
 // observe records the state of the release, and reports whether it was rolled back.
 func (g *generatedSite) observe() bool {
 	s, r := g.sim, &g.result
-	warning := strings.Join(s.rollouts.Alarms(), "; ")
-	if r.warning == "" && s.count(rollout.Held) > 0 {
-		warning = "held: " + s.detail().Status.Reason
+	warnings := s.rollouts.Alarms()
+	if s.latest().Event == rollout.Held {
+		warnings = append(warnings, "held: "+s.detail().Status.Reason)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	r.warning = cmp.Or(r.warning, warning)
+	for _, warning := range warnings {
+		if g.plan.healthy() || g.mayDescribeFault(warning) {
+			r.warning = cmp.Or(r.warning, warning)
+		}
+	}
 	if g.promoted.IsZero() && s.count(rollout.Promote) > 0 {
 		g.promoted = time.Now()
 		r.promotedAfter = time.Since(g.released)
 	}
 	r.rolledBack = s.count(rollout.Rollback) > 0
 	return r.rolledBack
+}
+
+var routePattern = regexp.MustCompile(`(GET|POST) /[^\s,;]*`)
+
+// mayDescribeFault keeps a false alarm from counting as a detection. It is false before the fault
+// has occurred, and for a message that names only other routes.
+func (g *generatedSite) mayDescribeFault(message string) bool {
+	if !g.faultOccurred.Load() {
+		return false
+	}
+	broken := g.plan.fault.action
+	path, _, _ := strings.Cut(strings.Replace(broken.path, "ID", "1", 1), "?")
+	hash := classify.Hash(classify.Route(broken.method, path))
+	named := routePattern.FindAllString(message, -1)
+	namesIt := slices.ContainsFunc(named, func(route string) bool { return classify.RouteHash(route) == hash })
+	return namesIt || len(named) == 0 || broken == everyAction
+}
+
+func TestOnlyMessagesAboutTheFaultCount(t *testing.T) {
+	g := &generatedSite{plan: releasePlan{fault: fault{action: saveNote}}}
+	if g.mayDescribeFault("v2 is failing requests") {
+		t.Error("a message from before the fault counts")
+	}
+	g.faultOccurred.Store(true)
+	for message, want := range map[string]bool{
+		"v2 is failing requests":                             true,
+		"most affected route: POST /notes/*; see the report": true,
+		"POST /#14353552 keeps failing on v2":                true,
+		"GET /notes/* failed (500)":                          false,
+		"POST /#40accd60 keeps failing on v2":                false,
+	} {
+		if got := g.mayDescribeFault(message); got != want {
+			t.Errorf("%q: got %t", message, got)
+		}
+	}
 }
 
 func TestGeneratorCoversEveryKindOfRelease(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -80,6 +81,8 @@ type generatedSite struct {
 	limitStatus       int
 	limits            map[bool]*rate.Limiter // each version counts for itself
 
+	faultOccurred atomic.Bool
+
 	mu       sync.Mutex
 	promoted time.Time
 	result   releaseResult
@@ -128,6 +131,7 @@ func (g *generatedSite) respond(x *exchange) {
 	case x.canary && g.isBroken(a) && x.dice < g.plan.fault.share:
 		symptoms[g.plan.fault.symptom](x)
 		x.faulty = true
+		g.faultOccurred.Store(true)
 	}
 }
 
@@ -143,6 +147,6 @@ func (g *generatedSite) isDown(a action) bool {
 
 func (g *generatedSite) isBroken(a action) bool {
 	f := g.plan.fault
-	affected := a.name != "" && (f.action == a.name || f.action == everyAction)
+	affected := a.name != "" && (f.action == a || f.action == everyAction)
 	return affected && (f.delay == 0 || g.sincePromotion() >= f.delay)
 }

@@ -62,12 +62,12 @@ var fixes = []fix{captcha, removedEndpoint, strictParameter, strictForm, ownerCh
 // A fault breaks valid requests behind the login, where a rehearsal cannot find it.
 type fault struct {
 	symptom string        // a key of symptoms
-	action  string        // the name of an action, or everyAction
+	action  action        // or everyAction
 	share   float64       // of those requests
 	delay   time.Duration // after the promotion; 0 = from the start
 }
 
-const everyAction = "everything"
+var everyAction = action{name: "everything"}
 
 func choose[T any](random *rand.Rand, values ...T) T { return values[random.IntN(len(values))] }
 
@@ -115,16 +115,16 @@ func generateFault(random *rand.Rand, hasAPI bool) fault {
 	if random.IntN(4) == 0 { // server errors are the most common
 		f.symptom = "failure"
 	}
-	targets := []string{viewBoard.name, viewNote.name, saveNote.name, archiveNote.name, everyAction}
+	targets := []action{viewBoard, viewNote, saveNote, archiveNote, everyAction}
 	if hasAPI {
-		targets = append(targets, createItem.name)
+		targets = append(targets, createItem)
 	}
 	f.action = choose(random, targets...)
 	switch f.symptom {
 	case "graphql-error":
-		f.action = addTag.name
+		f.action = addTag
 	case "redirect-loop": // a write that redirects to its own URL has succeeded
-		f.action = choose(random, viewBoard.name, viewNote.name)
+		f.action = choose(random, viewBoard, viewNote)
 	}
 	if random.IntN(3) == 0 { // within the standby time, so that a rollback is possible
 		f.delay = between(random, 30*time.Second, 3*time.Minute)
@@ -142,5 +142,5 @@ func (p releasePlan) hasOutage() bool { return p.has(shortOutage) || p.has(longO
 
 func (p releasePlan) String() string {
 	return fmt.Sprintf("users=%d pause=%s visitors=%t callers=%d proxies=%d absence=%s mishaps=%v fix=%q fault=%q on %q share=%g delay=%s",
-		p.users, p.pause, p.visitors, p.callers, p.proxies, p.absence, p.mishaps, p.fix, p.fault.symptom, p.fault.action, p.fault.share, p.fault.delay)
+		p.users, p.pause, p.visitors, p.callers, p.proxies, p.absence, p.mishaps, p.fix, p.fault.symptom, p.fault.action.name, p.fault.share, p.fault.delay)
 }
