@@ -76,8 +76,10 @@ read_suites() {
 why_required() {
   if [ -s "$records/$1" ]; then
     [ "$(<"$records/$1")" = "${content[$1]}" ] || echo changed
-  elif [[ -f $records/$1 || -z $green ]]; then
+  elif [ -f "$records/$1" ]; then
     echo 'never ran, or did not pass the last time'
+  elif [ -z "$green" ]; then
+    echo 'never ran, and .ci/last-green names no commit of this clone'
   elif [ "${green_content[$1]}" != "${content[$1]}" ]; then
     echo "changed since commit ${green:0:8}"
   fi

@@ -70,7 +70,7 @@ func TestAnUnusableGreenCommitSelectsEverything(t *testing.T) {
 	c := greenCheckout(t)
 	for _, text := range []string{"", "HEAD\n", strings.Repeat("1", 40)} {
 		c.write(".ci/last-green", text)
-		c.expect(text, c.run(0, "--list").selectedAs(""), suiteNames(t)...)
+		c.expect(text, c.run(0, "--list").selectedAs("(always runs|.*last-green names no commit)"), suiteNames(t)...)
 	}
 	c.remove(".ci/last-green")
 	c.expect("without the file", c.run(0, "--list").selectedAs(""), suiteNames(t)...)
