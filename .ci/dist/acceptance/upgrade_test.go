@@ -5,7 +5,6 @@ package acceptance
 import (
 	"flag"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -21,17 +20,24 @@ func TestUpgradedServer(t *testing.T) {
 	for version, commit := range map[string]string{
 		"0.4.0": "9ab8ac8a73581b1d6e481f3c5205b37ef8f54cbc",
 		"0.5.0": "029097719a1ee8cdbed1b464dd07f4931d4487ce",
+		"0.6.0": "252f0afb864f25a473c557b0fbc97efe5221ea61",
 	} {
-		t.Run(version, func(t *testing.T) { testUpgrade(t, commit) })
+		t.Run(version, func(t *testing.T) { testUpgrade(t, version, commit) })
 	}
 }
 
-func testUpgrade(t *testing.T, commit string) {
+func testUpgrade(t *testing.T, version, commit string) {
 	const (
 		setup    = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -- python3 -m http.server -b 127.0.0.1 {port}"
-		request  = "curl -fsS -H 'Accept-Encoding: gzip' -o /dev/null -w '%{size_download} bytes' http://127.0.0.1:8080/app.js"
+		request  = "curl -fsS -D- -H 'Accept-Encoding: gzip' -o /dev/null -w '%{size_download} bytes' http://127.0.0.1:8080/app.js"
 		settings = "cat /etc/dona/{web,dona-proxy}.env /var/lib/dona/dona.yaml; systemctl show -p InvocationID dona-host web@v1; dona export web"
 	)
+	// Since 0.6.0, the setup of a new machine turns on compression and the other optional flags.
+	hasOptions := version != "0.4.0" && version != "0.5.0"
+	response, advice := "9000 bytes", 1
+	if hasOptions {
+		response, advice = "Content-Encoding: gzip", 0
+	}
 	m := newOfflineMachine(t)
 	bin := filepath.Join(*releases, commit, "bin")
 	local.run(t, "cp", bin+"/dona", bin+"/dona-host", m.dir+"/share/")
@@ -41,27 +47,29 @@ func testUpgrade(t *testing.T, commit string) {
 	}
 	m.write(t, "/srv/web/v1/app.js", strings.Repeat("start();\n", 1000))
 	m.sh(t, setup)
-	m.await(t, "9000 bytes", "sh", "-c", request)
+	m.await(t, response, "sh", "-c", request)
 	before := m.sh(t, settings)
 
 	m.sh(t, "dpkg --install dodona_*.deb")
 	for _, command := range []string{"dona setup web", setup} {
-		if out := m.sh(t, command); strings.Count(out, "add --compress to") != 1 || strings.Contains(out, "warning") {
-			t.Errorf("want one line of advice and no warning:\n%s", out)
+		if out := m.sh(t, command); strings.Count(out, "add --compress to") != advice || strings.Contains(out, "warning") {
+			t.Errorf("want %d lines of advice and no warning:\n%s", advice, out)
 		}
 	}
 	if after := m.sh(t, settings); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
 	m.reboot(t)
-	m.await(t, "9000 bytes", "sh", "-c", request)
+	m.await(t, response, "sh", "-c", request)
 	flags := m.sh(t, "systemctl show -p Environment dona-proxy web@v1")
-	if added := regexp.MustCompile(`--(bake|compress|explore|last-drain-timeout)`).FindString(flags); added != "" {
-		t.Errorf("the upgrade has turned on %s", added)
+	for _, option := range []string{"--bake", "--compress", "--explore", "--last-drain-timeout"} {
+		if got := strings.Contains(flags, option); got != hasOptions {
+			t.Errorf("%s is set after the upgrade: %t, want %t", option, got, hasOptions)
+		}
 	}
 
 	m.sh(t, `sed -i 's/^PROXY_ARGS="/&--compress /' /etc/dona/dona-proxy.env; systemctl restart dona-proxy`)
-	m.await(t, "Content-Encoding: gzip", "sh", "-c", request+" -D-")
+	m.await(t, "Content-Encoding: gzip", "sh", "-c", request)
 
 	// A move requires the name of a stopped version that has never had a rollout.
 	m.sh(t, "systemctl stop web@v1; systemctl restart dona-host")
