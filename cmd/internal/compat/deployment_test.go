@@ -1,7 +1,8 @@
 //go:build compat
 
-// Package compat tests the current programs against those of every release. Run it
-// with make compat, which builds them all. Every connection to a host uses mTLS.
+// Package compat tests the current programs against those of every release. make compat builds
+// the newest release and opens saved data of the others, and make compat-all builds them all.
+// Every connection to a host uses mTLS.
 package compat
 
 import (
@@ -24,6 +25,8 @@ import (
 
 // patience limits a request, a shutdown or a script. Only a hang exhausts it.
 const patience = systest.Patience
+
+const allowLoopbackProbes = "plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}"
 
 // deployment is a host and its clients in a temporary directory.
 type deployment struct {
@@ -48,7 +51,7 @@ func newDeployment(t *testing.T, v version, store string) *deployment {
 		"DONA_IDENTITY="+d.Path("host/admin/operator"), "DONA_PLUGIN_DIR="+d.Path("plugins"), "DONA_STORE="+store)
 	_, err := d.Run(v.program("dona-host"), "init", "host")
 	must(t, err)
-	d.configureHost("plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}")
+	d.configureHost(allowLoopbackProbes)
 	must(t, os.Mkdir(d.Path("plugins"), 0o700))
 	return d
 }

@@ -57,7 +57,7 @@ func testOperationsGuide(t *testing.T, released version) {
 	proxy := g.Address()
 	g.start(current.program("dona"), "proxy", "--identity", g.Path("edge"), "--listen", proxy, "--service", "web")
 	awaitVariant(t, proxy, "v1")
-	all := releases(t)
+	all := builtReleases(t)
 	apps := []*app{g.startApp(released, "cache", stable)}
 	apps[0].awaitSplit(0)
 	defer sendTraffic(t, proxy)()

@@ -77,15 +77,20 @@ func (d *deployment) startWithNewerRecords(released version) (check func()) {
 			t.Errorf("the rollout does not use the template: %v", got)
 		}
 
-		d.dona("store restore archive.backup --data-dir restored")
-		d.dona("attest verify-segments restored/segments")
-		d.dona("attest fetch shop --out archive")
-		if got := d.verifyAttestation("archive"); got.FirstSeq != 1 {
-			t.Errorf("the report omits the archived entries: %+v", got)
-		}
+		d.checkArchive()
 
 		upgraded.Store(true)
 		systest.UntilWithin(t, patience, "the queued notification is delivered", notified.Load)
+	}
+}
+
+// checkArchive checks the audit entries that startWithNewerRecords has archived, and their backup.
+func (d *deployment) checkArchive() {
+	d.dona("store restore archive.backup --data-dir restored")
+	d.dona("attest verify-segments restored/segments")
+	d.dona("attest fetch shop --out archive")
+	if got := d.verifyAttestation("archive"); got.FirstSeq != 1 {
+		d.t.Errorf("the report omits the archived entries: %+v", got)
 	}
 }
 

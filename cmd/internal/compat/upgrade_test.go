@@ -43,25 +43,28 @@ func testRestoreReleasedBackup(t *testing.T, released version) {
 	upgrade(d, released, func() {
 		d.dona("store backup backup.db")
 		d.stopHost()
-		must(t, os.Rename(d.Path("host/data"), d.Path("lost")))
-		d.cli = current
-		d.dona("store check --file backup.db")
-		d.dona("store restore backup.db --data-dir host/data")
-		omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
-		if released.name == "0.3.0" {
-			omitted = append(omitted, "cluster-plugins")
-		}
-		for _, name := range omitted {
-			must(t, os.Rename(d.Path("lost/"+name), d.Path("host/data/"+name)))
-		}
+		d.restoreBackup(released)
 	})
 }
 
-// upgrade fills a released host, calls stop in the middle of a rollout, and starts
-// the current host on the same data. The released SDK and gateway keep running.
-func upgrade(d *deployment, released version, stop func()) {
-	t := d.t
-	var checks []func() // of records that not every release has
+// restoreBackup replaces the data directory with the contents of backup.db, using the current CLI.
+func (d *deployment) restoreBackup(released version) {
+	must(d.t, os.Rename(d.Path("host/data"), d.Path("lost")))
+	d.cli = current
+	d.dona("store check --file backup.db")
+	d.dona("store restore backup.db --data-dir host/data")
+	omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
+	if released.name == "0.3.0" {
+		omitted = append(omitted, "cluster-plugins")
+	}
+	for _, name := range omitted {
+		must(d.t, os.Rename(d.Path("lost/"+name), d.Path("host/data/"+name)))
+	}
+}
+
+// fill starts a released host and stores every kind of record that it has. The checks are for
+// the records that not every release has.
+func (d *deployment) fill(released version) (checks []func()) {
 	switch released.name {
 	case "0.1.0":
 		d.startHost(released)
@@ -78,7 +81,9 @@ func upgrade(d *deployment, released version, stop func()) {
 	if since050(released) {
 		checks = append(checks, d.storeRememberedPages(released))
 	}
-	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
+	if since060(released) {
+		checks = append(checks, d.storePictures(released), d.storeBake(released))
+	}
 	d.configureService()
 	d.dona("ingress set checkout shop.test/api --region eu")
 	d.dona("share set checkout --consumer checkout,edge")
@@ -86,6 +91,15 @@ func upgrade(d *deployment, released version, stop func()) {
 	d.dona("release create checkout --artifact 1.4.2 --variant v2 --set POOL=8")
 	d.configurePool()
 	d.dona(extract)
+	return checks
+}
+
+// upgrade fills a released host, calls stop in the middle of a rollout, and starts
+// the current host on the same data. The released SDK and gateway keep running.
+func upgrade(d *deployment, released version, stop func()) {
+	t := d.t
+	checks := d.fill(released)
+	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
 	gateway := d.startGateway(released)
 	d.checkGateway(gateway)
 	a := d.startApp(released, "cache", stable, canary, excluded)
@@ -120,8 +134,12 @@ func upgrade(d *deployment, released version, stop func()) {
 	d.dona("svid issue --out late --token", bootstrap.GetToken())
 	a.awaitPlugins()
 	d.checkGateway(gateway)
+	a.finishRollout()
+}
 
-	// The stored rollout advances, and its error limit still applies.
+// finishRollout checks that the stored rollout advances, and that its error limit still applies.
+func (a *app) finishRollout() {
+	d := a.d
 	d.dona("rollout promote checkout")
 	a.awaitSplit(50)
 	a.failing = "v2"
@@ -165,14 +183,23 @@ func (d *deployment) expectRecords(after, before map[string]proto.Message) {
 // records returns the stored state that an upgrade must not change.
 func (d *deployment) records() map[string]proto.Message {
 	d.t.Helper()
-	status := d.status()
-	config, rollout := status.GetConfig(), status.GetRollout()
 	proxies := query(d, &controlplanev1.ListProxiesResponse{}, "pool proxies")
 	for i, p := range proxies.GetProxies() {
 		proxies.Proxies[i] = &controlplanev1.ProxyStatus{State: p.GetState(), Proxy: &controlplanev1.Proxy{
 			ProxyId: p.GetProxy().GetProxyId(), Upstream: p.GetProxy().GetUpstream(), Port: p.GetProxy().GetPort(),
 		}}
 	}
+	records := d.settings()
+	records["proxies"] = proxies
+	records["extraction"] = query(d, &controlplanev1.ExtractResponse{}, extract)
+	return records
+}
+
+// settings returns the part of records that does not depend on running proxies.
+func (d *deployment) settings() map[string]proto.Message {
+	d.t.Helper()
+	status := d.status()
+	config, rollout := status.GetConfig(), status.GetRollout()
 	return map[string]proto.Message{
 		"flags":   &donav1.ConfigSnapshot{Flags: config.GetFlags()},
 		"weights": &donav1.ConfigSnapshot{Weights: config.GetWeights()},
@@ -187,8 +214,6 @@ func (d *deployment) records() map[string]proto.Message {
 		"artifacts":          query(d, &donav1.ListArtifactsReply{}, "artifact list checkout"),
 		"releases":           query(d, &donav1.ListReleasesReply{}, "release list checkout"),
 		"pool configuration": query(d, &controlplanev1.GetConfigResponse{}, "pool config get"),
-		"proxies":            proxies,
-		"extraction":         query(d, &controlplanev1.ExtractResponse{}, extract),
 	}
 }
 

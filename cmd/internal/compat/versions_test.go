@@ -17,21 +17,25 @@ import (
 )
 
 // version is a release or the working tree, with the directories of its programs and its source.
-type version struct{ name, dir, source string }
+type version struct {
+	name, dir, source string
+	skipped           bool // this run has neither its programs nor its source
+}
 
 var current = version{name: "current", dir: os.Getenv("COMPAT_CURRENT"), source: "../../.."}
 
 func (v version) program(name string) string { return filepath.Join(v.dir, name) }
 
-// releases returns the releases that make compat has built.
+// releases returns every release, oldest first.
 func releases(t *testing.T) (all []version) {
 	t.Helper()
 	for release := range strings.FieldsSeq(os.Getenv("COMPAT_RELEASES")) {
 		name, commit, _ := strings.Cut(release, "=")
 		all = append(all, version{
-			name:   name,
-			dir:    filepath.Join(os.Getenv("COMPAT_BUILDS"), commit, "bin"),
-			source: filepath.Join(os.Getenv("COMPAT_SOURCES"), commit),
+			name:    name,
+			dir:     filepath.Join(os.Getenv("COMPAT_BUILDS"), commit, "bin"),
+			source:  filepath.Join(os.Getenv("COMPAT_SOURCES"), commit),
+			skipped: !strings.Contains(os.Getenv("COMPAT_SELECTED"), commit),
 		})
 	}
 	if len(all) == 0 {
@@ -40,7 +44,13 @@ func releases(t *testing.T) (all []version) {
 	return all
 }
 
-// eachRelease runs test for every release, in parallel with all other tests.
+// builtReleases returns the releases whose programs this run can start.
+func builtReleases(t *testing.T) []version {
+	t.Helper()
+	return slices.DeleteFunc(releases(t), func(v version) bool { return v.skipped })
+}
+
+// eachRelease runs test for every built release, in parallel with all other tests.
 func eachRelease(t *testing.T, test func(t *testing.T, released version)) {
 	eachReleaseIf(t, func(version) bool { return true }, test)
 }
@@ -55,6 +65,9 @@ func since040(v version) bool { return !before030(v) && v.name != "0.3.0" }
 // since050 selects the releases with rehearsals, and with several sites on one machine.
 func since050(v version) bool { return since040(v) && v.name != "0.4.0" }
 
+// since060 selects the releases with bakes, accept lists and pictures.
+func since060(v version) bool { return since050(v) && v.name != "0.5.0" }
+
 // eachReleaseIf is eachRelease for the selected releases.
 func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testing.T, released version)) {
 	t.Parallel()
@@ -63,6 +76,9 @@ func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testi
 			continue
 		}
 		t.Run(released.name, func(t *testing.T) {
+			if released.skipped {
+				t.Skip("requires an older release (run make compat-all)")
+			}
 			t.Parallel()
 			test(t, released)
 		})

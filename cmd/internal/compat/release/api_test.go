@@ -22,6 +22,9 @@ func TestAPI(t *testing.T) {
 	output(t, root, apidiff, "-m", "-w", current, module)
 	for i, r := range all {
 		t.Run(r.version, func(t *testing.T) {
+			if !r.extracted() {
+				t.Skip("requires an older release (run make compat-all)")
+			}
 			report := output(t, root, apidiff, "-m", releasedAPI(t, apidiff, r), current)
 			incompatible, compatible, _ := strings.Cut(strings.TrimPrefix(report, "Incompatible changes:\n"), "Compatible changes:\n")
 			expectListed(t, entries(incompatible), "testdata/api-"+r.version+".txt", "these changes break the Go API of "+r.version)

@@ -12,7 +12,7 @@ import (
 
 type release struct{ version, commit string }
 
-// releases returns the releases that .ci/compat has extracted, oldest first.
+// releases returns every release, oldest first.
 func releases(t *testing.T) (all []release) {
 	t.Helper()
 	for pair := range strings.FieldsSeq(os.Getenv("COMPAT_RELEASES")) {
@@ -24,6 +24,9 @@ func releases(t *testing.T) (all []release) {
 	}
 	return all
 }
+
+// extracted reports whether .ci/compat has provided the release's source for this run.
+func (r release) extracted() bool { return strings.Contains(os.Getenv("COMPAT_SELECTED"), r.commit) }
 
 // source returns the directory of the release's source, which all checkouts share.
 func (r release) source() string { return filepath.Join(os.Getenv("COMPAT_SOURCES"), r.commit) }

@@ -37,16 +37,49 @@ func TestScripts(t *testing.T) {
 		}
 		released := filepath.Join(os.Getenv("COMPAT_BUILDS"), commits[version], "bin")
 		source := filepath.Join(os.Getenv("COMPAT_SOURCES"), commits[version])
-		t.Run(version+"-current", func(t *testing.T) { run(t, version, released, current, root) })
-		t.Run(version+"-control", func(t *testing.T) { run(t, version, released, released, source) })
+		built := strings.Contains(os.Getenv("COMPAT_SELECTED"), commits[version])
+		t.Run(version+"-current", func(t *testing.T) { run(t, runnable(t, version, built), released, current, root) })
+		t.Run(version+"-control", func(t *testing.T) {
+			if !built {
+				t.Skip(notBuilt)
+			}
+			run(t, runnable(t, version, built), released, released, source)
+		})
 	}
 }
 
+const notBuilt = "requires an older release (run make compat-all)"
+
+// runnable returns the scripts of a release. Unless the release is built, it skips those that
+// start its programs.
+func runnable(t *testing.T, version string, built bool) (files []string) {
+	entries, err := os.ReadDir(filepath.Join("testdata", version))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range entries {
+		file := filepath.Join("testdata", version, entry.Name())
+		script, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !built && strings.Contains(string(script), "$RELEASED") {
+			t.Run(strings.TrimSuffix(entry.Name(), ".txt"), func(t *testing.T) { t.Skip(notBuilt) })
+			continue
+		}
+		files = append(files, file)
+	}
+	return files
+}
+
 // run runs the scripts of a release with the programs in tested, which were built from source.
-func run(t *testing.T, version, released, tested, source string) {
+func run(t *testing.T, files []string, released, tested, source string) {
+	if len(files) == 0 {
+		t.Skip(notBuilt)
+	}
 	t.Parallel()
 	testscript.Run(t, testscript.Params{
-		Dir:       filepath.Join("testdata", version),
+		Files:     files,
 		Deadline:  time.Now().Add(5 * patience),
 		Cmds:      commands,
 		Condition: func(name string) (bool, error) { return name == "current" && tested != released, nil },
