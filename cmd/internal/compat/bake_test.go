@@ -118,6 +118,7 @@ func (d *deployment) storePictures(released version) (check func()) {
 	d.enroll("--service gallery", "gallery")
 	d.retry("apply -f", d.Write("gallery.yaml", "{service: gallery, rollout: {gate: compare, explore: browser, rehearse_paths: [/, /photos]}}"))
 	d.servePages(released, "gallery", "v1", nil)
+	d.awaitEndpoints("gallery", 1) // the first variant to register becomes stable
 	d.servePages(released, "gallery", "v2", map[string]int{"/photos": http.StatusNotFound})
 	d.awaitEndpoints("gallery", 2)
 	d.retry("rollout start gallery --stable v1 --canary v2 --gate compare --rehearse")

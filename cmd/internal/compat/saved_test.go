@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -187,11 +186,6 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 // lastingRecords returns the records of fill that neither expire nor depend on a running client.
 func (d *deployment) lastingRecords(released version) map[string]proto.Message {
 	records := d.settings()
-	proxies := query(d, &controlplanev1.ListProxiesResponse{}, "pool proxies").GetProxies()
-	for i, p := range proxies {
-		proxies[i] = &controlplanev1.ProxyStatus{Proxy: &controlplanev1.Proxy{ProxyId: p.GetProxy().GetProxyId()}}
-	}
-	records["proxy IDs"] = &controlplanev1.ListProxiesResponse{Proxies: proxies}
 	if released.name != "0.1.0" {
 		maps.Copy(records, d.newerRecords())
 		delete(records, "API tokens")
