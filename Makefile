@@ -22,7 +22,7 @@ export GOLANGCI_LINT_CACHE := $(or $(LINT_CACHE),$(CURDIR)/$(CACHE)/golangci-lin
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip microsocks nginx node npm openssl promtool python3 squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
-COMPAT_TOOLS := curl helm ip openssl pebble prometheus redis-server unshare
+COMPAT_TOOLS := chromium curl helm ip openssl pebble prometheus redis-server unshare
 DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
 SETUP_TOOLS := chromium curl dbus-daemon git gunicorn ip openssl pebble python3-django setpriv systemd-analyze
 
@@ -183,22 +183,16 @@ test-sites: ## test the proxy with Socket.IO clients, a certificate renewal and 
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/server/proxy -run 'TestSocketIO|TestCertificateRenewal'
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 30m ./cmd/internal/systest/verdict -run TestRegistry
 
-# The applications are installed first, because the releases run without a network.
-APPS_TEST = DONA_TEST_APPS=1 $(GO) -C cmd/internal/systest/apps test -v -count=1 -vet=off -timeout 120m
-
 .PHONY: test-apps
-test-apps: ## release real applications, with and without mistakes; accepts TESTS and RUN; requires Linux and micromamba
+test-apps: ## release real applications, with and without mistakes; resumes; accepts TESTS, RUN and PARALLEL; requires Linux and micromamba
 	@.ci/install chromium-headless-shell git ip nginx node npm unshare
-	$(APPS_TEST) -run '^TestInstall$$/$(value RUN)'
-	$(APPS_TEST) -run '^Test($(or $(TESTS),Releases|Explore|TwoTabs|Bake))$$/$(value RUN)' -exec "'$(CURDIR)/cmd/internal/systest/apps/testdata/isolate'"
+	@GO='$(GO)' TESTS='$(TESTS)' RUN='$(value RUN)' .ci/apps
 	$(if $(TESTS)$(value RUN),,if [ "$$EUID" = 0 ]; then $(MAKE) test-guides; else echo 'Skipped make test-guides, which requires root.'; fi)
 
 .PHONY: test-guides
 test-guides: dist-quick ## follow the website and Kubernetes guides with real sites; part of test-apps; requires root on Debian, pip and micromamba
 	@.ci/install $(SETUP_TOOLS) $(KUBE_TOOLS) node npm
-	DONA_TEST_APPS=1 $(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^Test(RealSites|PackagedBackup|UpgradedServer)$$' \
-	  ./acceptance -dist '$(CURDIR)/$(CACHE)/dist' -releases "$$(.ci/compat releases)"
-	DONA_TEST_APPS=1 $(GO) -C cmd/dona-kube test -v -count=1 -vet=off -timeout 15m -run '^TestWebsite$$' ./internal/e2e
+	@GO='$(GO)' .ci/apps guides
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \

@@ -1,7 +1,7 @@
 //go:build compat
 
 // Package compat tests the current programs against those of every release. make compat builds
-// the newest release and opens saved data of the others, and make compat-all builds them all.
+// the newest release and opens saved data of the others, and make compat RELEASES=all builds them all.
 // Every connection to a host uses mTLS.
 package compat
 

@@ -77,7 +77,7 @@ func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testi
 		}
 		t.Run(released.name, func(t *testing.T) {
 			if released.skipped {
-				t.Skip("requires an older release (run make compat-all)")
+				t.Skip("requires an older release (run make compat RELEASES=all)")
 			}
 			t.Parallel()
 			test(t, released)

@@ -23,7 +23,7 @@ func TestAPI(t *testing.T) {
 	for i, r := range all {
 		t.Run(r.version, func(t *testing.T) {
 			if !r.extracted() {
-				t.Skip("requires an older release (run make compat-all)")
+				t.Skip("requires an older release (run make compat RELEASES=all)")
 			}
 			report := output(t, root, apidiff, "-m", releasedAPI(t, apidiff, r), current)
 			incompatible, compatible, _ := strings.Cut(strings.TrimPrefix(report, "Incompatible changes:\n"), "Compatible changes:\n")

@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-const notBuilt = "requires an older release (run make compat-all)"
+const notBuilt = "requires an older release (run make compat RELEASES=all)"
 
 // runnable returns the scripts of a release. Unless the release is built, it skips those that
 // start its programs.
