@@ -76,7 +76,7 @@ func testReleasedProgramsNeverBroadenExtendedFlags(t *testing.T, released versio
 			must(t, err)
 			want[1].RolloutPercent = 99
 		} else if err == nil || !strings.Contains(err.Error(), "hash_version") {
-			t.Errorf("%s, editing through the released host: %v", cli, err)
+			t.Errorf("%s, editing through the released host: %v", cli.name, err)
 		}
 	}
 	currentSDK = d.startApp(current, "empty-cache")
