@@ -43,7 +43,7 @@ SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/
 
 # go test starts packages in this order: the slowest first, and those that mostly wait
 # between those that use the CPU.
-ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./cmd/internal/systest/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
+ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/internal/testing/verdictsim ./cmd/internal/systest/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
   ./host/internal/wiring/pluginadmin/recipes ./cmd/dona/internal/server/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
 # Packages that share state between goroutines on the request and storage paths.
