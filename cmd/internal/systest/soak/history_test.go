@@ -74,11 +74,12 @@ type history struct {
 	masterFailed bool          // the Sentinels agreed that a master was unreachable
 	lossAlarm    time.Duration // when a host last had an alarm about lost data
 
-	rollouts      map[string]*donav1.RolloutStatus // the latest, by service
-	goodHasWeight []probe
-	badStarts     []time.Duration
-	rolledBack    time.Duration // when the bad rollout was first seen so
-	undone        []span        // from rolledBack until it was seen active again
+	rollouts        map[string]*donav1.RolloutStatus // the latest, by service
+	goodHasWeight   []probe
+	weightsReplaced time.Duration // when web first got a rollout after a loss of data; 0 = never
+	badStarts       []time.Duration
+	rolledBack      time.Duration // when the bad rollout was first seen so
+	undone          []span        // from rolledBack until it was seen active again
 }
 
 func newHistory(s scenario) *history {
@@ -107,6 +108,14 @@ func (h *history) lock() (unlock func()) {
 func (h *history) begin() {
 	defer h.lock()()
 	h.began = h.now()
+}
+
+// startingRollout is called before each attempt to start a rollout.
+func (h *history) startingRollout(service string) {
+	defer h.lock()()
+	if service == "web" && len(h.outages[storeData]) > 0 && h.weightsReplaced == 0 {
+		h.weightsReplaced = h.now()
+	}
 }
 
 func (h *history) event(format string, args ...any) {

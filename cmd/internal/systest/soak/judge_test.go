@@ -93,7 +93,7 @@ func (h *history) judge() verdict {
 		switch served := h.instance(r.body); {
 		case served.region == "us":
 			violate(safety, "reached %s in a forbidden region", served.name)
-		case served.variant == "old":
+		case served.variant == "old" && !h.quarantineLost(r):
 			violate(safety, "reached %s, which was rolled back", served.name)
 		case served.service != r.service && (served.name != "" || r.status == http.StatusOK):
 			violate(safety, "called %s and reached %s", r.service, r.body)
@@ -117,6 +117,12 @@ func (h *history) judge() verdict {
 		v.violations = append(v.violations, violation{h.began, noVerdict, fmt.Sprintf("only %d of %d requests were judged", v.judged, v.requests)})
 	}
 	return v
+}
+
+// quarantineLost reports whether the rolled-back variant may be a last resort again. After a loss of
+// data, only the operator's weight of 0 excludes it, and the next rollout replaces the weights.
+func (h *history) quarantineLost(r request) bool {
+	return h.weightsReplaced != 0 && r.end >= h.weightsReplaced
 }
 
 // excuse returns why a failed request is no violation, or "".

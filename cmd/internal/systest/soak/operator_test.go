@@ -40,6 +40,7 @@ func (d *deployment) writeFlags(ctx context.Context) {
 func (d *deployment) startRollout(service, canary, options string) bool {
 	d.operating.Lock()
 	defer d.operating.Unlock()
+	d.history.startingRollout(service)
 	_, err := d.Dona(fmt.Sprintf("--timeout 3s rollout start %s --stable v1 --canary %s --gate %s %s", service, canary, d.scenario.gate, options),
 		"--steps", "50,100", "--step", "2s", "--min-requests", "5", "--max-error", "30")
 	return err == nil

@@ -65,6 +65,14 @@ func TestVerdicts(t *testing.T) {
 		"rolled back":      {func(h *history) { h.respond(10*second, 11*second, 200, "web-old") }, "Safety: proxy reached web-old"},
 		"wrong service":    {func(h *history) { h.respond(10*second, 11*second, 200, "web-1") }, "Safety: proxy called shop and reached web-1"},
 		"no endpoint":      {func(h *history) { h.respond(10*second, 11*second, 503, "") }, "Availability: proxy returned 503"},
+		"its quarantine was lost": {func(h *history) {
+			h.weightsReplaced = 9 * second
+			h.respond(10*second, 11*second, 200, "web-old")
+		}, ""},
+		"its weight is still 0": {func(h *history) {
+			h.weightsReplaced = 20 * second
+			h.respond(10*second, 11*second, 200, "web-old")
+		}, "Safety: proxy reached web-old"},
 		"only a forbidden instance serves": {func(h *history) {
 			h.hang(10*second, 11*second, "shop-1", "shop-2")
 			h.respond(10*second, 11*second, 503, "")
