@@ -197,6 +197,7 @@ func withoutCookieKey(config *donav1.ConfigSnapshot) *donav1.ConfigSnapshot {
 		return true
 	})
 	out.CookieKey = nil
-	out.Preview = nil // the status has the rollout itself
+	out.Preview = nil    // the status has the rollout itself
+	out.RouteWatch = nil // and its warnings
 	return out
 }

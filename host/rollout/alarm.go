@@ -3,6 +3,7 @@ package rollout
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 )
 
@@ -22,23 +23,33 @@ func (s State) alarm() string {
 	return ""
 }
 
-// Alarms lists the deferred rollbacks, exceeded progress deadlines, failing successors and
-// releases that wait after a restore, by service and as of the last tick.
+// Alarms lists the deferred rollbacks, exceeded progress deadlines, failing successors, routes that
+// look worse and releases that wait after a restore, by service and as of the last tick.
 func (c *Controller) Alarms() (lines []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, service := range slices.Sorted(maps.Keys(c.alarms)) {
-		lines = append(lines, "service "+service+": "+c.alarms[service])
+		for _, alarm := range c.alarms[service] {
+			lines = append(lines, "service "+service+": "+alarm)
+		}
 	}
 	return lines
 }
 
-func (c *Controller) setAlarms(alarms map[string]string) {
+// alarmCounts matches the numbers that change while an alarm lasts.
+var alarmCounts = regexp.MustCompile(` \d+`)
+
+func (c *Controller) setAlarms(alarms map[string][]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for service, alarm := range alarms {
-		if c.alarms[service] != alarm {
-			c.log.Warn("rollout needs attention", "service", service, "reason", alarm)
+	for service, raised := range alarms {
+		for _, alarm := range raised {
+			isSame := func(old string) bool {
+				return alarmCounts.ReplaceAllString(old, "") == alarmCounts.ReplaceAllString(alarm, "")
+			}
+			if !slices.ContainsFunc(c.alarms[service], isSame) {
+				c.log.Warn("rollout needs attention", "service", service, "reason", alarm)
+			}
 		}
 	}
 	c.alarms = alarms

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -23,11 +24,9 @@ const (
 
 // reconcileVariants watches promoted variants, retires those that are due, and starts
 // automatic rollouts. It adds to alarms, by service.
-func (c *Controller) reconcileVariants(ctx context.Context, services []string, alarms map[string]string) {
+func (c *Controller) reconcileVariants(ctx context.Context, services []string, alarms map[string][]string) {
 	for _, service := range services {
-		if alarm := c.watchStandbys(ctx, service); alarm != "" {
-			alarms[service] = cmp.Or(alarms[service], alarm)
-		}
+		c.watchVariants(ctx, service, alarms)
 		var next *donav1.StartRolloutRequest
 		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
 			next, _, err = c.variants.Reconcile(tx, service, durability)
@@ -41,11 +40,12 @@ func (c *Controller) reconcileVariants(ctx context.Context, services []string, a
 	}
 }
 
-// watchStandbys returns the service's alarm, if any.
-func (c *Controller) watchStandbys(ctx context.Context, service string) (alarm string) {
+// watchVariants adds the service's alarms.
+func (c *Controller) watchVariants(ctx context.Context, service string, alarms map[string][]string) {
+	var raised []string
 	var rolledBack *statev1.Rollout
 	err := c.updateAsRequired(replication.Optional(ctx), func(tx store.Tx, durability store.Durability) (err error) {
-		alarm, rolledBack, err = c.variants.WatchStandbys(tx, service, durability)
+		raised, rolledBack, err = c.variants.Watch(tx, service, durability)
 		return err
 	})
 	if err != nil {
@@ -53,7 +53,21 @@ func (c *Controller) watchStandbys(ctx context.Context, service string) (alarm s
 	} else if rolledBack != nil {
 		c.took(service, Rollback, rolledBack)
 	}
-	return alarm
+	if len(raised) > 0 {
+		alarms[service] = append(alarms[service], raised...)
+	}
+}
+
+// withSymptoms returns the services whose canary has routes to evaluate.
+func withSymptoms(tx store.ReadTx, live []store.Entry) (services []string, err error) {
+	for _, e := range live {
+		outcomes, loadErr := calls.LoadOutcomes(tx, e.Member)
+		err = cmp.Or(err, loadErr) // continuing after a cache miss lets a remote store batch the reads
+		if outcomes.HasSymptoms() {
+			services = append(services, e.Member)
+		}
+	}
+	return services, err
 }
 
 // startInBackground keeps slow plugins from delaying the rollouts that are running.

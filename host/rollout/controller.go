@@ -103,7 +103,7 @@ type Controller struct {
 
 	mu     sync.Mutex
 	evals  map[evalKey]*evaluator // guarded by mu; queries of steps that run
-	alarms map[string]string      // guarded by mu; by service
+	alarms map[string][]string    // guarded by mu; by service
 	seats  chan struct{}          // one per evaluation in flight
 	wg     sync.WaitGroup         // evaluations in flight
 }
@@ -182,15 +182,16 @@ const (
 // round ticks every live rollout once.
 func (c *Controller) round(ctx context.Context, only scope) {
 	var live, unverified []store.Entry
-	var pending []string
+	var pending, failing []string
 	var revision uint64
 	err := c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		var errs [3]error // continuing after a cache miss lets a remote store batch the reads
+		var errs [4]error // continuing after a cache miss lets a remote store batch the reads
 		revision = tx.Revision()
 		unverified, errs[0] = tx.Scan(verifyIndex, 0, store.MaxScore, 0)
 		live, errs[1] = tx.Scan(liveIndex, 0, store.MaxScore, 0)
 		if c.variants.Records != nil {
 			pending, errs[2] = c.variants.Records.PendingVariants(tx)
+			failing, errs[3] = withSymptoms(tx, live)
 		}
 		return cmp.Or(errs[:]...)
 	})
@@ -200,7 +201,7 @@ func (c *Controller) round(ctx context.Context, only scope) {
 	}
 	c.metrics.live.Set(float64(len(live)))
 	c.watched.Store(newWatchList(revision, slices.Concat(live, unverified), pending))
-	running, alarms := map[string]string{}, map[string]string{}
+	running, alarms := map[string]string{}, map[string][]string{}
 	for _, e := range live {
 		if ctx.Err() != nil {
 			return
@@ -216,7 +217,10 @@ func (c *Controller) round(ctx context.Context, only scope) {
 			running[e.Member] = r.GetId()
 			c.evaluate(ctx, e.Member, r)
 			if s, err := stateOf(r); err == nil && s.alarm() != "" {
-				alarms[e.Member] = s.alarm()
+				alarms[e.Member] = []string{s.alarm()}
+			}
+			if slices.Contains(failing, e.Member) && !slices.Contains(pending, e.Member) {
+				c.watchVariants(ctx, e.Member, alarms)
 			}
 		}
 	}
@@ -410,6 +414,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 			return nil, err
 		}
 		next.Accepted = accepted
+		next.Forced = s.evidence.Op == PromoteAll
 	}
 	if err := c.recordDifferences(tx, next, d); err != nil {
 		return nil, err

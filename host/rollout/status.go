@@ -85,6 +85,11 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if st.Bake, err = c.variants.BakeStatus(tx, service, r); err != nil {
 		return nil, err
 	}
+	suspicions, err := c.variants.Warnings(tx, service, r)
+	if err != nil {
+		return nil, err
+	}
+	st.Warnings = append(st.Warnings, suspicions...)
 	unreported := st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0
 	evaluating := s.inStep() && s.deferred == 0
 	if st.Alarm != "" && evaluating && unreported {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/dodona-project/dodona/host/internal/domain/variants"
-	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -104,23 +103,9 @@ func (a actions) StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (
 	return a.statusOf(tx, service, r)
 }
 
-func (a actions) UndoPromotion(tx store.Tx, service, reason string, durability store.Durability) (*statev1.Rollout, error) {
-	s, err := a.scene(tx, service)
-	if err != nil || s.evidence.stableProblem() != "" {
-		return nil, err
-	}
-	if durability != store.Hard {
-		return nil, rollouts.ErrNeedsDurable
-	}
-	d := Decision{Next: s.state}
-	d.withdraw(RolledBack, s.evidence, "breach", reason)
-	return a.commit(tx, service, s, d, "host:"+a.o.HostID)
-}
-
-func (a actions) RollBackTo(tx store.Tx, service, variant, reason, difference string) (*statev1.Rollout, error) {
+func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.Return, reason, difference string) (_ *statev1.Rollout, err error) {
 	actor := "host:" + a.o.HostID
-	plan, err := a.variants.PlanReturn(tx, service, variant)
-	if err == nil && plan.Supersede {
+	if plan.Supersede {
 		err = a.Supersede(tx, actor, service, "its stable variant "+plan.From+" was rolled back")
 	}
 	if err != nil || plan.Done {
@@ -132,7 +117,7 @@ func (a actions) RollBackTo(tx store.Tx, service, variant, reason, difference st
 	} else {
 		s, err = a.asPromoted(tx, actor, service, variant, plan)
 	}
-	if err != nil {
+	if err != nil || plan.UndoLatest && s.evidence.stableProblem() != "" {
 		return nil, err
 	}
 	s.record.BreachDifferences = []string{difference}

@@ -11,9 +11,9 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// routedWeights returns the weights for a snapshot, which a bake may change, and the settings of
-// that bake for proxies.
-func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights, *donav1.BakeSettings, error) {
+// routedWeights returns the weights for a snapshot, which a bake or a test may change, and the
+// history that has those.
+func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights, *statev1.VariantHistory, error) {
 	weights, _, err := p.Weights(tx, service)
 	if err != nil || len(weights.Weights) == 0 {
 		return weights, nil, err
@@ -25,7 +25,24 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 	if history.Bake != nil || bakes.Seconds(&template, &history) > 0 {
 		bakes.Route(service, weights, history.Bake)
 	}
-	return weights, bakes.Settings(history.Bake), cmp.Or(templateErr, err)
+	for _, w := range weights.Weights {
+		w.TrialBasisPoints = 0
+		if w.Standby && w.Variant == history.Suspicions.GetTrialVariant() {
+			w.TrialBasisPoints = trialShare
+		}
+	}
+	return weights, &history, cmp.Or(templateErr, err)
+}
+
+// trialShare is how many reads callers up to 0.6.0 send to the old version during a test, in basis points.
+const trialShare = 1000
+
+// routeWatch is set whenever callers sample, which tells them that this host evaluates their copies.
+func routeWatch(weights []*donav1.VariantWeight, history *statev1.VariantHistory) *donav1.RouteWatch {
+	if len(weights) == 0 || weights[0].VisitorKey == "" {
+		return nil
+	}
+	return cmp.Or(history.GetSuspicions().GetWatch(), &donav1.RouteWatch{})
 }
 
 // noteBakeChange starts or stops the sampling that a bake requires, for the next template, which may be nil.

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
@@ -91,6 +92,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 		next.watched.Config.UpstreamTimeoutMs = next.Config.UpstreamTimeoutMs
 		next.watched.Config.Rehearsal = next.Config.Rehearsal
 		next.watched.Config.Preview = next.Config.Preview
+		next.watched.Config.RouteWatch = next.Config.RouteWatch
 		next.watched.seal()
 	}
 	return next, nil
@@ -170,18 +172,19 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err
 	}
 	config.CookieKey, s.large = head.CookieKey, isLarge(int(head.Endpoints), int(head.EncodedBytes))
-	weights, bake, err := p.routedWeights(tx, service)
+	weights, history, err := p.routedWeights(tx, service)
 	if err != nil {
 		return err
 	}
 	config.Weights = weights.Weights
 	config.Preview = previewTarget(weights)
+	config.RouteWatch = routeWatch(weights.Weights, history)
 	config.Rehearsal, err = rehearsalSettings(tx, service, weights.Weights)
 	if err != nil {
 		return err
 	}
 	if config.Rehearsal != nil {
-		config.Rehearsal.Bake = bake
+		config.Rehearsal.Bake = bakes.Settings(history.GetBake())
 	}
 	policy, err := p.Policy(tx, service)
 	if err != nil {
@@ -267,7 +270,7 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
 			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs, Rehearsal: config.Rehearsal,
-			Preview: config.Preview,
+			Preview: config.Preview, RouteWatch: config.RouteWatch,
 		},
 	}, nil
 }

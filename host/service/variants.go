@@ -58,6 +58,7 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 	pending := slices.ContainsFunc(history.Variants, func(v *statev1.VariantRecord) bool {
 		return v.Stage == statev1.VariantRecord_STAGE_WAITING || v.Stage == statev1.VariantRecord_STAGE_RETIRING
 	})
+	pending = pending || history.Suspicions != nil
 	var old statev1.VariantHistory
 	_, err := loadDerived(tx, variantsKey(service), &old)
 	if err == nil && !pending {
@@ -80,10 +81,13 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 // sameRouting reports whether two histories give a snapshot the same last resort and split.
 func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
-	return slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies) && bakes.SameRouting(a.Bake, b.Bake)
+	sameVariants := slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
+	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch()) && a.Suspicions.GetTrialVariant() == b.Suspicions.GetTrialVariant()
+	return sameVariants && sameTests && bakes.SameRouting(a.Bake, b.Bake)
 }
 
-// PendingVariants lists the services with a variant that awaits its rollout or retirement.
+// PendingVariants lists the services with a variant that awaits its rollout or retirement, or whose
+// routes are being evaluated.
 func (p *Plane) PendingVariants(tx store.ReadTx) (services []string, err error) {
 	return indexMembers(tx, pendingVariantsIndex)
 }

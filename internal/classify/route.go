@@ -83,3 +83,14 @@ func hasHash(name string) bool {
 	}
 	return false
 }
+
+// IsWrite reports whether a route's method changes data.
+func IsWrite(route string) bool {
+	return slices.Contains([]string{"POST", "PUT", "PATCH", "DELETE"}, Method(route))
+}
+
+// IsStatic reports whether a path or route names a file that belongs to one version. JSON may be an API's.
+func IsStatic(name string) bool {
+	extension := StaticExtension(name)
+	return extension != "" && extension != ".json"
+}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -112,4 +113,40 @@ func Call(call *donav1.CallOutcome, failed bool) Symptom {
 		return s
 	}
 	return None
+}
+
+// A response is slow if it takes slowFactor times the usual median, and at least SlowFloor longer.
+const (
+	slowFactor = 3
+	SlowFloor  = 25 * time.Millisecond
+)
+
+// IsSlow compares a latency with the usual one. It is false if the median is unknown (0).
+func IsSlow(latency, median time.Duration) bool {
+	return median > 0 && latency > max(slowFactor*median, median+SlowFloor)
+}
+
+// Predicate describes a symptom with its status or gRPC code, as in "returned 404".
+func Predicate(s Symptom, code string) string {
+	switch {
+	case s == Slow:
+		return "was slow"
+	case s == Empty:
+		return "returned an empty response"
+	case s == GraphQLError:
+		return "returned GraphQL errors"
+	case s == NotFound && code == "200":
+		return "returned HTML instead of a script or style sheet"
+	case s == RedirectLoop:
+		return "redirected to itself"
+	case s == Redirect:
+		return "redirected"
+	case s == Failure && code == "":
+		return "failed"
+	case s == Failure:
+		return "failed (" + code + ")"
+	case code == "":
+		return "returned " + s.String()
+	}
+	return "returned " + code
 }

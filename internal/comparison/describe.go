@@ -190,31 +190,7 @@ func (f finding) example(c *donav1.Comparison, described *donav1.ComparedTraffic
 
 // statement is the beginning of a reason, such as "GET /cart returned 404".
 func statement(t *donav1.ComparedTraffic, s classify.Symptom) string {
-	return cmp.Or(t.GetRoute(), "the service") + " " + predicate(s, find(t.GetCanary(), s).GetCode())
-}
-
-func predicate(s classify.Symptom, code string) string {
-	switch {
-	case s == classify.Slow:
-		return "was slow"
-	case s == classify.Empty:
-		return "returned an empty response"
-	case s == classify.GraphQLError:
-		return "returned GraphQL errors"
-	case s == classify.NotFound && code == "200":
-		return "returned HTML instead of a script or style sheet"
-	case s == classify.RedirectLoop:
-		return "redirected to itself"
-	case s == classify.Redirect:
-		return "redirected"
-	case s == classify.Failure && code == "":
-		return "failed"
-	case s == classify.Failure:
-		return "failed (" + code + ")"
-	case code == "":
-		return "returned " + s.String()
-	}
-	return "returned " + code
+	return cmp.Or(t.GetRoute(), "the service") + " " + classify.Predicate(s, find(t.GetCanary(), s).GetCode())
 }
 
 func duration(us uint64) time.Duration {

@@ -195,7 +195,7 @@ func TestReasonNamesARouteThatNeverWorked(t *testing.T) {
 }
 
 func TestPromotionNamesTheComparedRoutes(t *testing.T) {
-	for routes, want := range map[int]string{2: `missed; not tested: 1 route without a request; routes compared: GET /a&b-0, GET /a&b-1$`, 30: `routes compared: GET /a&b-0, .* and \d+ more$`} {
+	for routes, want := range map[int]string{2: `missed; routes compared: GET /a&b-0, GET /a&b-1$`, 30: `routes compared: GET /a&b-0, .* and \d+ more$`} {
 		r := NewRecorder(nil)
 		for client := uint32(1); client <= 20; client++ {
 			for route := range routes {

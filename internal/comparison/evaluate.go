@@ -22,6 +22,12 @@ type Assessment struct {
 	NoControl  bool    `json:"no_control,omitempty"` // the concern arose while stable had no traffic
 	Coverage   string  `json:"coverage,omitempty"`   // how much was measured
 
+	// These describe Comparison.suspected_routes.
+	Suspected    bool `json:"suspected,omitempty"`
+	Failing      bool `json:"failing,omitempty"`      // one has failed in the last minute
+	Corroborated bool `json:"corroborated,omitempty"` // for several clients, and not on stable
+	Untestable   bool `json:"untestable,omitempty"`   // so only a new draw can bring them to stable
+
 	Requests uint64 `json:"requests,omitempty"` // of both variants
 	Clients  uint64 `json:"clients,omitempty"`
 	Sticky   bool   `json:"sticky,omitempty"` // some clients are units
@@ -53,23 +59,21 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	}
 	a, f := assess(c, req.GetStepPercent(), req.GetStableVariant())
 	var basis *donav1.ComparedTraffic
-	switch {
+	switch route := decisiveRoute(c, f); {
+	case route != nil:
+		reply.Detail, basis = route.GetDetail(), trafficOf(c, route.GetRoute())
 	case f.concern == NoConcern:
 		reply.Detail = describeCoverage(c, a, req.GetStableVariant())
 		basis = &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
-	case f.kind == differingPairs:
-		reply.Detail, basis = f.describePairs(c, req.GetCanaryVariant(), req.GetStableVariant()), c.GetAll()
-	case f.kind == onlyFailed:
-		reply.Detail, basis = f.describeFailedRoute(c, req.GetCanaryVariant(), req.GetStableVariant())
 	case f.kind == afterMoves:
 		reply.Detail, basis = f.describeMoves(req.GetCanaryVariant(), req.GetStableVariant()), c.GetAfterStable()
 	default:
 		reply.Detail, basis = f.describe(c, req.GetCanaryVariant(), req.GetStableVariant())
 	}
 	switch {
-	case f.concern == Proven:
+	case a.Concern == Proven:
 		reply.Verdict = donav1.Verdict_VERDICT_BREACH
-	case f.concern == NoConcern && a.Compared > 0:
+	case a.Concern == NoConcern && !a.Suspected && a.Compared > 0:
 		reply.Verdict = donav1.Verdict_VERDICT_PASS
 	}
 	var err error
@@ -98,16 +102,6 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	if f.concern != NoConcern {
 		f.located = f.locate(c)
 	}
-	paired, certain := worstPairs(c), certainFault(c)
-	if paired.concern > f.concern {
-		f = paired
-	}
-	if certain.concern > f.concern {
-		f = certain
-		f.located = f.locate(c)
-	}
-	// The last step would not wait for a proof.
-	a.NoControl = f.concern != Proven && max(paired.concern, certain.concern) == Likely && stepPercent == 100
 	if f.concern != Proven && stepPercent == 100 {
 		if uncontrolled := withoutControl(c); uncontrolled.concern != NoConcern {
 			f, a.NoControl = uncontrolled, true
@@ -118,9 +112,43 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Difference = difference(f.symptom, f.subject().GetRoute())
 		// Lost sessions need new draws even if another test has more evidence of their symptom.
 		a.Recurring = f.recurs() || lostSessions(c).concern >= Possible
-		a.Ordinary = explainedByMistakes(c, f)
+		a.Ordinary = mayBlock(f.symptom) && find(c.GetAll().GetCanary(), f.symptom).GetVisitors() == 1
+	}
+	for _, route := range c.GetSuspectedRoutes() {
+		corroborated := route.GetRecent() && route.GetCorroborated()
+		a.Suspected = true
+		a.Failing = a.Failing || route.GetRecent()
+		a.Corroborated = a.Corroborated || corroborated
+		a.Untestable = a.Untestable || corroborated && (route.GetOlderCallers() || route.GetSymptom() == classify.Slow.String())
+	}
+	if route := decisiveRoute(c, f); route != nil {
+		a.Difference = difference(classify.ParseSymptom(route.GetSymptom()), route.GetRoute())
+		if route.GetProven() {
+			a.Concern = Proven
+		}
 	}
 	return a, f
+}
+
+// decisiveRoute returns the most suspected route, unless the rate tests have as much to report.
+func decisiveRoute(c *donav1.Comparison, rates finding) *donav1.SuspectedRoute {
+	if len(c.GetSuspectedRoutes()) == 0 || rates.concern == Proven {
+		return nil
+	}
+	if first := c.SuspectedRoutes[0]; first.GetProven() || rates.concern <= Possible {
+		return first
+	}
+	return nil
+}
+
+// trafficOf returns the counts of a busy route, or else those of the service.
+func trafficOf(c *donav1.Comparison, name string) *donav1.ComparedTraffic {
+	for _, route := range c.GetRoutes() {
+		if route.GetRoute() == name {
+			return route
+		}
+	}
+	return c.GetAll()
 }
 
 // Measure returns only the amount of evidence. It tests nothing, so it reports no concern.

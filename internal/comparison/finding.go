@@ -64,8 +64,6 @@ type finding struct {
 	// The rates that were compared, in which every client has the same weight.
 	canaryRate, stableRate float64
 
-	pairs   *donav1.RouteOpinions   // of differingPairs
-	failed  *donav1.FailedRoute     // of onlyFailed
 	located *donav1.ComparedTraffic // where the fault lies, if not in traffic; see locate
 }
 
@@ -76,10 +74,6 @@ const (
 	higherRate findingKind = iota
 	higherMedian
 	fewNormalResponses
-	differingPairs
-	onlyFailed
-	// deadLink is a route that has worked on neither a baking variant nor its fallback.
-	deadLink
 	afterMoves // the traffic's Canary is the visitors who changed variant, and Stable the others
 )
 
@@ -143,6 +137,9 @@ func rarelyNormal(c *donav1.Comparison) finding {
 			f.symptom, most = s, n
 		}
 	}
+	if onlyRepeats(all, f.symptom) {
+		return finding{}
+	}
 	return f
 }
 
@@ -160,7 +157,8 @@ func normalResponses(c *donav1.Cohort, accepted []string) (normal, of float64) {
 
 func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom) finding {
 	absent := find(t.GetCanary(), s) == nil || s == classify.Slow && !muchSlower(t)
-	if absent || onlyBlocked(c, t, s) || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
+	fewClients := onlyBlocked(c, t, s) || onlyRepeats(t, s)
+	if absent || fewClients || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
 		return finding{}
 	}
 	periods := controlled(t)
@@ -212,13 +210,6 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom
 // again after a new draw.
 func (f finding) recurs() bool {
 	affected := find(f.subject().GetCanary(), f.symptom)
-	if f.kind == differingPairs { // each pair has its own control
-		return false
-	}
-	if f.kind == onlyFailed { // a draw gives its clients a turn on stable, and others one on the canary
-		// After one or two failures, all regular users of the route may be on stable.
-		return f.failed.GetFailures() >= doubtFailures || usedOnStable(f.failed)
-	}
 	return f.kind == afterMoves || affected.GetRequests() >= 2*atLevel(affected.GetClients(), 0)
 }
 
@@ -234,7 +225,7 @@ func muchSlower(t *donav1.ComparedTraffic) bool {
 
 // slowAt compares a percentile of the canary's latency with the same one of stable.
 func slowAt(t *donav1.ComparedTraffic, percentile func(*donav1.Cohort) uint64) bool {
-	return IsSlow(time.Duration(percentile(t.GetCanary()))*time.Microsecond, time.Duration(percentile(t.GetStable()))*time.Microsecond)
+	return classify.IsSlow(time.Duration(percentile(t.GetCanary()))*time.Microsecond, time.Duration(percentile(t.GetStable()))*time.Microsecond)
 }
 
 // affectsMostClients reports whether, at some level, the share of affected clients is more
@@ -263,7 +254,8 @@ func withoutControl(c *donav1.Comparison) finding {
 	}
 	for _, p := range c.GetRecent().GetPeriods() {
 		for s := range classify.None {
-			if p.GetBasisPoints() == FullShare && !classify.Covers(c.GetAccepted(), s.String()) && worseThanEarlier(p, earlier, s) {
+			excused := classify.Covers(c.GetAccepted(), s.String()) || onlyRepeats(c.GetRecent(), s)
+			if p.GetBasisPoints() == FullShare && !excused && worseThanEarlier(p, earlier, s) {
 				return finding{
 					traffic: &donav1.ComparedTraffic{Canary: c.GetRecent().GetCanary(), Stable: earlier.GetStable()}, symptom: s, concern: Likely,
 					canaryRate: meanRate(p.GetCanary(), s), stableRate: meanRate(earlier.GetStable(), s),

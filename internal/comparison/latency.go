@@ -6,11 +6,7 @@ import (
 )
 
 const (
-	// A response is slow if it takes slowFactor times stable's median for its route, and at
-	// least slowFloor longer.
-	slowFactor = 3
-	slowFloor  = 25 * time.Millisecond
-	// minTimed is how many of stable's responses that median requires.
+	// minTimed is how many responses a quantile requires.
 	minTimed = 3
 
 	bucketsPerDoubling = 4
@@ -41,9 +37,4 @@ func (h histogram) quantile(q float64) time.Duration {
 		}
 	}
 	return 0
-}
-
-// IsSlow compares a latency with the usual one. It is false if the median is unknown (0).
-func IsSlow(latency, median time.Duration) bool {
-	return median > 0 && latency > max(slowFactor*median, median+slowFloor)
 }

@@ -26,11 +26,10 @@ const (
 // sessionSymptoms are the responses to a visitor who is not logged in.
 var sessionSymptoms = [...]classify.Symptom{classify.Denied, classify.Redirect}
 
-// trackAssignment records a call if it is a visitor's first since a random assignment. excused
-// means that it is a working redirect, which can still be the sign of a lost session.
-func (r Recorder) trackAssignment(call Call, excused bool) {
-	page := lookUp(r.Ledger.GetPages(), classify.Hash(call.Route))
-	if excused && call.servedByCanary() && !page.has(flagCanaryServed) { // the page has moved for everybody
+// trackAssignment records a call if it is a visitor's first since a random assignment. A
+// working redirect can still be the sign of a lost session.
+func (r Recorder) trackAssignment(call Call) {
+	if call.Vacated { // the page has moved for everybody
 		call = call.asNormal()
 	}
 	visitor := call.Sample.GetVisitor()

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/judge"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -42,6 +43,8 @@ type Call struct {
 	Route, Code  string
 	Symptom      classify.Symptom
 	Latency      time.Duration // 0 = not measured
+
+	judge.Note
 
 	Sample *donav1.CallSample // nil if Unidentified
 }
@@ -84,22 +87,21 @@ func (r Recorder) Add(calls []Call, now time.Time) {
 			}
 			continue
 		}
-		r.addSampled(call, now)
+		r.addSampled(call)
 	}
 	sortByPopularity(r.Routes)
 	sortByPopularity(r.RejectedRoutes)
 }
 
-func (r Recorder) addSampled(call Call, now time.Time) {
-	moved := r.excusesRedirect(call)
-	r.addToLedger(call, now)
+func (r Recorder) addSampled(call Call) {
 	probesHiddenFile := call.Sample.GetAnonymousRead() && classify.IsHidden(call.Route) && call.Symptom != classify.Failure
 	if probesHiddenFile || r.excludes(call) {
 		return
 	}
-	r.trackAssignment(r.withoutAccepted(call), moved)
-	onlyPageAccepted := r.accepts(call, call.page()) && !r.accepts(call, call.Route)
-	if moved || onlyPageAccepted {
+	call.Repeated = call.Repeated && r.isOneOfMany(call)
+	r.trackAssignment(r.withoutAccepted(call))
+	onlyPageAccepted := r.acceptsPage(call) && !r.accepts(call, call.Route)
+	if call.Moved || onlyPageAccepted {
 		call = call.asNormal()
 	}
 	route := r.route(call)
@@ -117,12 +119,9 @@ func (r Recorder) addSampled(call Call, now time.Time) {
 	r.add(r.Recent, recentRows, call)
 }
 
-// page names the call's page as a failed route would.
-func (c Call) page() string {
-	if c.Symptom == classify.None { // no difference has to be matched
-		return c.Route
-	}
-	return classify.ExactPage(c.Route, c.Sample.GetQuery())
+// acceptsPage reports whether a call's symptom is accepted for its page or anything that contains it.
+func (r Recorder) acceptsPage(call Call) bool {
+	return r.accepts(call, call.Route) || call.Symptom != classify.None && classify.CoversSample(r.Accepted, call.Symptom, call.Sample)
 }
 
 func (c Call) asNormal() Call {
@@ -137,7 +136,7 @@ func (r Recorder) accepts(call Call, name string) bool {
 
 // withoutAccepted keeps a difference that was accepted for a route out of the service's totals.
 func (r Recorder) withoutAccepted(call Call) Call {
-	if r.accepts(call, call.page()) && !r.accepts(call, "") {
+	if r.acceptsPage(call) && !r.accepts(call, "") {
 		return call.asNormal()
 	}
 	return call
@@ -167,7 +166,7 @@ func markSlow(call Call, route, service *statev1.TrafficState) Call {
 	if call.Symptom != classify.None {
 		call.Latency = 0 // an error page says nothing about the speed of the real one
 	}
-	if call.Latency > slowFloor && IsSlow(call.Latency, cmp.Or(histogram(route.GetStableLatency()).quantile(0.5), histogram(service.StableLatency).quantile(0.5))) {
+	if call.Latency > classify.SlowFloor && classify.IsSlow(call.Latency, cmp.Or(histogram(route.GetStableLatency()).quantile(0.5), histogram(service.StableLatency).quantile(0.5))) {
 		call.Symptom = classify.Slow
 	}
 	return call
@@ -202,7 +201,11 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 		}
 	}
 	if call.Symptom != classify.None {
-		find(total, call.Symptom).Code = call.Code
+		count := find(total, call.Symptom)
+		count.Code = call.Code
+		if call.Repeated {
+			count.RepeatedRequests++
+		}
 	}
 	if call.Latency > 0 && call.Canary {
 		t.CanaryLatency = histogram(t.CanaryLatency).with(call.Latency, call.Count)
@@ -216,9 +219,11 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 	if r.Final != nil {
 		return r.Final
 	}
-	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted, SecondOpinions: r.opinionsWithoutMoves()}
+	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted}
+	for _, o := range r.SecondOpinions {
+		c.SecondOpinions = append(c.SecondOpinions, proto.CloneOf(o))
+	}
 	c.BlockedAddresses, c.BlockedRequests = r.blocked()
-	r.summarizeLedger(c)
 	if requestsOf(r.Unidentified.Counts) > 0 {
 		c.Unidentified = summarize(r.Unidentified)
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
 )
 
 // One request per page misses a canary that fails now and then, or is slow. So the pages are
@@ -250,7 +249,7 @@ func (r *run) slowdown(ctx context.Context, pages []*page) *loss {
 		return nil
 	}
 	before, after := median(stable.latencies), median(canary.latencies)
-	if !comparison.IsSlow(after, before) || after-before < minSlowdown {
+	if !classify.IsSlow(after, before) || after-before < minSlowdown {
 		return nil
 	}
 	return &loss{classify.Slow.String(), fmt.Sprintf("takes a median of %s", after), fmt.Sprintf("takes %s", before)}

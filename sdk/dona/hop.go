@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
@@ -43,10 +44,10 @@ func (e *RequestError) Unwrap() error { return e.Err }
 //
 //  1. pick selects an endpoint by residency, flags and weights.
 //  2. stayWithPage moves the request of an open page to that page's variant.
-//  3. avoidCanary moves a monitor's request, or tryStandby moves a share of the reads.
+//  3. avoidCanary moves a monitor's request, or tryOldVersion moves that of a client that has just failed.
 //  4. tryEndpoints sends it, with failover.
 //  5. secondOpinion sends stable a copy if the canary's response has a symptom, and
-//     fallbackOpinion sends one to the fallback of a bake if a server error remains.
+//     fallbackOpinion does the same for a promoted version.
 //  6. findResource repeats it on the visitor's other variants if the resource is missing.
 //  7. updateCookie records the variant and the endpoint.
 //
@@ -63,6 +64,11 @@ type hop struct {
 
 	previewToken                    string // not verified
 	serviceTimeout, noUploadTimeout bool   // as in IngressConfig
+
+	graphQLBody []byte            // kept while calls are sampled, because it names the operation
+	test        *donav1.RouteTest // that has moved or copied the request
+	copied      bool              // the old version has had a copy
+	readOnly    bool              // the response is from an old version, which must not get the page's writes
 
 	// The state of the latest attempt.
 	purpose   purpose.Purpose
@@ -98,10 +104,18 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 	if h.serviceTimeout {
 		h.timeout = cmp.Or(h.service.ingress.Load().timeout, h.timeout)
 	}
+	if a.pick.assigned.use != notSampled {
+		var err error
+		if body, err = h.keepOperation(req); err != nil {
+			a.pick.Cancel()
+			return nil, err
+		}
+	}
 	switch h.purpose {
 	case purpose.Monitor:
 		h.avoidCanary(req, &a.pick)
 	case purpose.Routed:
+		h.tryOldVersion(req, &a.pick)
 		h.tryStandby(req, &a.pick)
 	}
 	for refused := 0; ; {

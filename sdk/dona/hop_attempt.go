@@ -231,9 +231,19 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	if a.pageMovedOn(result) {
 		result.Class = flight.Unreported
 	}
-	if a.purpose.Allows(purpose.ReportOutcome) {
-		a.report(result, a.sample(how == flight.Completed))
-	} else {
+	switch {
+	case a.purpose.Allows(purpose.ReportOutcome):
+		sample := a.sample(how == flight.Completed)
+		a.noteForTests(result, sample)
+		a.report(result, sample)
+	case a.purpose == purpose.Opinion:
+		if a.resp != nil && result.Class != flight.Failed { // a copy's body may be left unread
+			result.Class = flight.Succeeded
+		}
+		sample := a.sample(how == flight.Completed)
+		a.noteForTests(result, sample)
+		a.reportUncounted(result, sample)
+	default:
 		a.pick.Cancel()
 	}
 	return result

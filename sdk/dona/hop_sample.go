@@ -1,7 +1,9 @@
 package dona
 
 import (
+	"bytes"
 	"cmp"
+	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -9,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
@@ -20,12 +23,44 @@ func (a *attempt) selectGraphQL() {
 	if a.pick.assigned.use == notSampled || a.method != "" || !graphql.IsRequest(a.req) {
 		return
 	}
-	if !a.hop.service.sampler.selects() {
+	if !a.pick.selected() {
 		a.pick.assigned.use = notSampled
 		return
 	}
 	a.graphQL = new(graphql.Response)
 	graphql.PreferGzip(a.out.Header)
+}
+
+// keepOperation reads the body of a small GraphQL request, and returns the body to send.
+func (h *hop) keepOperation(req *http.Request) (_ io.ReadCloser, err error) {
+	mayRead := h.inbound != nil || inMemory(req)
+	if !mayRead || !hasSmallBody(req) || !graphql.IsRequest(req) {
+		return req.Body, nil
+	}
+	h.graphQLBody, err = h.readBody(req)
+	return io.NopCloser(bytes.NewReader(h.graphQLBody)), err
+}
+
+// handler returns CallSample.handler and CallSample.operation.
+func (h *hop) handler(req *http.Request) (hash uint32, operation string) {
+	operation, hash = graphql.Operation(h.graphQLBody)
+	return hash + classify.Handler(req.URL.RawQuery), operation
+}
+
+// reportUncounted ends an attempt that is evidence about its route, but not part of the statistics.
+func (a *attempt) reportUncounted(result flight.Result, sample report.Sample) {
+	s := a.hop.service
+	ended := result.Class == flight.Succeeded || result.Class == flight.Failed
+	if ended && sample.Selected && s.ingress.Load().watch != nil { // older hosts would count it
+		sample.Uncounted = true
+		outcome := report.Outcome{Success: a.succeeded(result), Latency: result.Latency, Code: result.Code}
+		s.client.reporter.Sampled(a.pick.program, a.pick.index, outcome, sample)
+	}
+	a.pick.Cancel()
+}
+
+func (a *attempt) succeeded(result flight.Result) bool {
+	return result.Class == flight.Succeeded && !a.status.Failure
 }
 
 // sample returns the details of an HTTP exchange, or the zero Sample unless it is selected.
@@ -39,12 +74,13 @@ func (a *attempt) sample(complete bool) (s report.Sample) {
 	if !s.Selected {
 		return s
 	}
-	s.Source = a.hop.source(a.req)
+	a.describeClient(&s)
 	if a.method != "" {
 		return s
 	}
 	s.Route = classify.Route(a.req.Method, a.req.URL.Path)
 	s.Query = classify.Query(a.req.URL.RawQuery)
+	s.Handler, s.Operation = a.hop.handler(a.req)
 	s.AnonymousRead = a.hop.isAnonymousRead(a.req)
 	a.describeHistory(&s)
 	if a.resp != nil {
@@ -91,8 +127,12 @@ func redirectOf(req *http.Request, resp *http.Response) (kind donav1.RedirectKin
 
 // isAnonymousRead reports whether anybody could have sent a request, such as a scraper.
 func (h *hop) isAnonymousRead(req *http.Request) bool {
-	hasCredentials := req.Header.Get("Cookie") != "" || req.Header.Get("Authorization") != "" || req.Header.Get("X-Api-Key") != ""
-	return reqkind.IsRead(req) && h.anonymous() && !hasCredentials
+	identified := req.Header.Get("Cookie") != "" || hasCredentials(req)
+	return reqkind.IsRead(req) && h.anonymous() && !identified
+}
+
+func hasCredentials(req *http.Request) bool {
+	return req.Header.Get("Authorization") != "" || req.Header.Get("X-Api-Key") != ""
 }
 
 // anonymous reports whether an outside client's request brought no unit of its own.
@@ -103,12 +143,15 @@ func (h *hop) anonymous() bool {
 	return h.inbound != nil && h.request.Unit == ""
 }
 
-// source returns CallSample.source.
-func (h *hop) source(req *http.Request) uint32 {
-	if !h.anonymous() {
-		return 0
+func (a *attempt) describeClient(s *report.Sample) {
+	h := a.hop
+	s.Standing, s.Credentials = h.standing(a.req, a.pick.Endpoint.Variant), hasCredentials(a.req)
+	if h.inbound != nil {
+		s.Network = h.networkHash(h.service.current.Load().monitoring.key, a.req)
 	}
-	return h.networkHash(h.service.current.Load().monitoring.key, req)
+	if h.anonymous() {
+		s.Source = s.Network
+	}
 }
 
 // networkHash is the keyedHash of clientNetwork, which it computes without allocating.

@@ -16,6 +16,8 @@ type ingressSettings struct {
 	split           func() *trafficSplit      // computed on first use
 	rehearsal       *donav1.RehearsalSettings // nil = the service does not rehearse
 	preview         *donav1.PreviewTarget     // nil = no rollout is running
+	watch           *donav1.RouteWatch        // nil = nothing is sampled, or the hosts are older
+	weights         []*donav1.VariantWeight
 }
 
 // trafficSplit describes which variants can respond to a request.
@@ -31,6 +33,8 @@ func newIngressSettings(config *donav1.ConfigSnapshot, p *decide.Program) *ingre
 		timeout:         time.Duration(config.UpstreamTimeoutMs) * time.Millisecond,
 		rehearsal:       config.Rehearsal,
 		preview:         config.Preview,
+		watch:           config.RouteWatch,
+		weights:         config.Weights,
 		hashesAttribute: config.GetPlan().GetHash().GetSource() == donav1.HashPolicy_SOURCE_ATTRIBUTE,
 		split:           sync.OnceValue(func() *trafficSplit { return splitOf(config, p) }),
 	}

@@ -15,7 +15,9 @@ import (
 // hosts get samples only during a rollout, and a site's few users may be on the canary from its start.
 type pageHistory struct {
 	sampler       sampler
-	reads, writes visits.History // separate, so that a crawler does not displace the rare writes
+	reads, writes visits.History   // separate, so that a crawler does not displace the rare writes
+	routes        visits.History   // the reads that have ever worked on a variant
+	audiences     visits.Audiences // also kept without rehearsals, while calls are sampled
 }
 
 func (p *pageHistory) of(req *http.Request) *visits.History {
@@ -30,19 +32,24 @@ func (a *attempt) uses(variant string) (byAll, byClient visits.Use) {
 	h, req := a.hop, a.req
 	byAll = visits.Use{Variant: variant, Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(req.URL.RawQuery)}
 	byClient = byAll
-	if h.anonymous() {
-		byClient.Client = h.networkHash(hash.Offset, req)
-	} else {
-		byClient.Client = keyedHash(hash.Offset, h.request.Unit)
-	}
+	byClient.Client = h.clientKey(req)
 	return byAll, byClient
+}
+
+// clientKey identifies a client within this process. It is 0 for a caller without a unit.
+func (h *hop) clientKey(req *http.Request) uint32 {
+	if h.anonymous() {
+		return h.networkHash(hash.Offset, req)
+	}
+	return keyedHash(hash.Offset, h.request.Unit)
 }
 
 // recordHistory adds a sample of an ingress's responses to the history.
 func (a *attempt) recordHistory() {
 	s := a.hop.service
 	learns := a.hop.inbound != nil && s.ingress.Load().rehearsal != nil
-	if !learns || a.method != "" || !s.history.sampler.selects() {
+	wanted := learns || a.pick.assigned.use != notSampled
+	if !wanted || a.method != "" || !s.history.sampler.selects() {
 		return
 	}
 	if !a.purpose.Allows(purpose.ReportActivity) || a.foreignAction() {
@@ -55,7 +62,16 @@ func (a *attempt) recordHistory() {
 		success = kind != classify.ToItself && kind != classify.ToLocalhost
 	}
 	success = success && !a.status.Failure
+	if success {
+		a.recordClient(learns)
+	}
+	if !learns {
+		return
+	}
 	byAll, byClient := a.uses(a.pick.Endpoint.Variant)
+	if symptom == classify.None && reqkind.IsRead(a.req) {
+		s.history.routes.Add(visits.Use{Variant: byAll.Variant, Route: byAll.Route}, true)
+	}
 	history := s.history.of(a.req)
 	history.Add(byAll, success)
 	history.Add(byClient, success)

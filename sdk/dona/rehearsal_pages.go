@@ -72,10 +72,8 @@ func (h *hop) sendObserved(base http.RoundTripper, req *http.Request) (*http.Res
 // isRepeatable reports whether Dodona may send a GET or HEAD request of its own to the same URL.
 // It leaves out static files, whose names belong to one version, and hidden ones.
 func isRepeatable(req *http.Request, exclude []string) bool {
-	extension := classify.StaticExtension(req.URL.Path)
-	isStatic := extension != "" && extension != ".json"
 	isStateful := reqkind.HasBody(req) || req.Header.Get("Upgrade") != "" || reqkind.IsSocketIO(req.URL)
-	if isStatic || isStateful || classify.IsHidden(req.URL.Path) {
+	if classify.IsStatic(req.URL.Path) || isStateful || classify.IsHidden(req.URL.Path) {
 		return false
 	}
 	return safepath.Safe(req.URL.Path, exclude) && safepath.SafeQuery(req.URL.RawQuery)

@@ -31,6 +31,7 @@ const (
 	notSampled    sampleUse = iota
 	forComparison           // of the canary with stable
 	forTrial                // of a standby; the share is the standby's
+	forTest                 // of the old version, with a client that has just failed; always selected
 	forMonitoring           // while no variants are being compared
 	forOtherGate            // like forMonitoring, while a gate without samples evaluates the canary
 )
@@ -92,15 +93,19 @@ func (s *sampler) selects() bool {
 
 // sample returns the zero Sample unless the call is selected.
 func (p *Pick) sample(route string) report.Sample {
-	if p.assigned.use == notSampled || !p.service.sampler.selects() {
+	if !p.selected() {
 		return report.Sample{}
 	}
 	return p.assigned.sample(route)
 }
 
+func (p *Pick) selected() bool {
+	return p.assigned.use == forTest || p.assigned.use != notSampled && p.service.sampler.selects()
+}
+
 func (a assignment) sample(route string) report.Sample {
 	return report.Sample{
 		Selected: true, Share: a.share, Client: a.client, Visitor: a.visitor,
-		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.use == forTrial, Route: route,
+		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.use == forTrial, Test: a.use == forTest, Route: route,
 	}
 }

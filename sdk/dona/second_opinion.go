@@ -11,6 +11,8 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
+	"github.com/dodona-project/dodona/sdk/dona/internal/routetest"
+	"github.com/dodona-project/dodona/sdk/dona/internal/visits"
 )
 
 // copyTimeout is how long a visitor waits for the headers of stable's response to a copy.
@@ -38,7 +40,6 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		o.Route = route
 		s.client.reporter.Opinion(s.name, settings.CanaryVariant, version, o)
 	}
-	query := max(classify.Query(req.URL.RawQuery), classify.NoQuery)
 	switch {
 	case !h.purpose.Allows(purpose.ThenOpinion):
 		return resp
@@ -47,7 +48,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		return resp
 	case !h.wantsOpinion(req, symptom):
 		return resp
-	case classify.Covers(settings.Accepted, symptom.String()+":"+classify.Page(route, query)):
+	case isAccepted(settings.Accepted, symptom, req):
 		return resp
 	case !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
 		return resp
@@ -59,34 +60,62 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 	return resp
 }
 
-// fallbackOpinion sends a repeatable request that got a server error to the fallback of a bake. It
-// returns the visitor's response.
+func isAccepted(accepted []string, symptom classify.Symptom, req *http.Request) bool {
+	query := req.URL.RawQuery
+	page := &donav1.CallSample{Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(query), Handler: classify.Handler(query)}
+	return classify.CoversSample(accepted, symptom, page)
+}
+
+// fallbackOpinion sends a repeatable request that failed on a promoted version to the old one: during
+// a test of its route, or for any server error during a bake. It returns the visitor's response.
 func (h *hop) fallbackOpinion(base http.RoundTripper, req *http.Request, resp *http.Response, settings *donav1.RehearsalSettings) *http.Response {
 	s, bake, variant := h.service, settings.Bake, h.endpoint.Variant
-	if bake == nil || variant == bake.Fallback || classify.Status(resp.StatusCode) != classify.Failure {
+	symptom := classify.Status(resp.StatusCode)
+	if bake == nil || variant == bake.Fallback || !h.wantsOpinion(req, symptom) {
 		return resp
 	}
-	route := classify.Route(req.Method, req.URL.Path)
-	difference := classify.Failure.String() + ":" + classify.ExactPage(route, classify.Query(req.URL.RawQuery))
-	inMaintenance := resp.StatusCode == http.StatusServiceUnavailable && resp.Header.Get("Retry-After") != ""
+	watch, failure := s.ingress.Load().watch, h.failureOf(req, resp)
+	route, target := failure.Page.Route, bake.Fallback
+	if variant == bake.Variant {
+		h.test = s.failures.TestOf(watch.GetTests(), failure)
+	}
 	switch {
-	case inMaintenance, slices.Contains(bake.SuccessStatuses, uint32(resp.StatusCode)):
+	case h.test == nil && symptom != classify.Failure:
 		return resp
-	case classify.Covers(bake.Accepted, difference), classify.Covers(settings.Accepted, difference):
+	case isDeliberate(resp), slices.Contains(bake.SuccessStatuses, uint32(resp.StatusCode)):
+		return resp
+	case isAccepted(bake.Accepted, symptom, req), isAccepted(settings.Accepted, symptom, req):
 		return resp
 	case !s.rehearsal.copyLimit.Allow():
 		return resp
 	}
-	resp, pair := h.ask(base, req, resp, bake.Fallback, true)
-	if pair == nil || variant != bake.Variant {
+	// Once a route has worked, its errors may come from a fix, which the old page would undo.
+	worked := slices.Contains(watch.GetWorkedRoutes(), classify.Hash(route)) || s.history.routes.Works(visits.Use{Variant: bake.Variant, Route: route})
+	replace := watch == nil || watch.CoversUntried && !worked
+	if h.test != nil {
+		target, replace = h.test.ReadVariant, symptom != classify.Denied
+	}
+	resp, pair := h.ask(base, req, resp, target, replace)
+	h.readOnly = h.endpoint.Variant == target
+	if pair == nil || variant != bake.Variant || watch != nil {
 		return resp
 	}
+	// Hosts of 0.6.0 evaluate the totals instead of the samples.
 	pair.Route = route
 	if !s.rehearsal.routes.Works(route) && req.URL.Path != "/" { // a single client may know the path
 		pair.Route = classify.PrivateRoute(classify.Method(route), classify.Hash(route))
 	}
 	s.client.reporter.FallbackOpinion(s.name, bake.Variant, pair)
 	return resp
+}
+
+// failureOf describes a response for which a copy takes the place of the client's retry.
+func (h *hop) failureOf(req *http.Request, resp *http.Response) routetest.Failure {
+	variant := h.endpoint.Variant
+	return routetest.Failure{
+		Client: h.clientKey(req), Variant: variant, Page: h.page(req), Symptom: classify.Status(resp.StatusCode), Status: uint32(resp.StatusCode),
+		Returning: isReturning(h.standing(req, variant)), Retried: true, At: time.Now(),
+	}
 }
 
 // ask sends a copy of a request to another variant. It returns the visitor's response, and the pair
@@ -96,7 +125,9 @@ func (h *hop) ask(base http.RoundTripper, req *http.Request, resp *http.Response
 	if !found {
 		return resp, nil
 	}
-	h.purpose = purpose.Opinion
+	pick.assigned = assignment{visitor: keyedHash(h.service.current.Load().monitoring.key, h.request.Unit), use: forTest}
+	h.purpose, h.copied = purpose.Opinion, true
+	h.service.failures.Note(h.failureOf(req, resp))
 	query := max(classify.Query(req.URL.RawQuery), classify.NoQuery)
 	other, err := h.sendCopy(base, req, pick)
 	switch {

@@ -19,24 +19,33 @@ const maxActionBody = 64 << 10
 // the picked one. It cannot be copied on its way instead, because the server may not read all of it.
 func (h *hop) keepAction(req *http.Request) error {
 	v := h.visit
-	isSmall := reqkind.HasBody(req) && req.ContentLength > 0 && req.ContentLength <= maxActionBody
-	if !isSmall || !v.MayBeAction(req) || !v.HasOtherTag(v.next.Endpoint.Variant) {
+	if !hasSmallBody(req) || !v.MayBeAction(req) || !v.HasOtherTag(v.next.Endpoint.Variant) {
 		return nil
 	}
-	if h.service.current.Load().trial != nil { // the page may be from the standby, which must get no writes
+	if h.service.testsOnlyReads() { // the page may be from the standby, which must get no writes
 		return nil
 	}
+	body, err := h.readBody(req)
+	v.action = body
+	v.rewindAction(req)
+	return err
+}
+
+func hasSmallBody(req *http.Request) bool {
+	return reqkind.HasBody(req) && req.ContentLength > 0 && req.ContentLength <= maxActionBody
+}
+
+// readBody reads and closes a small body before the request is sent.
+func (h *hop) readBody(req *http.Request) ([]byte, error) {
 	defer closeBody(req.Body)
-	if h.timeout > 0 && !h.noUploadTimeout {
+	if h.inbound != nil && h.timeout > 0 && !h.noUploadTimeout {
 		defer time.AfterFunc(h.timeout, h.interruptUpload).Stop()
 	}
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
-		return &RequestError{err}
+		return nil, &RequestError{err}
 	}
-	v.action = body
-	v.rewindAction(req)
-	return nil
+	return body, nil
 }
 
 // rewindAction prepares the body for the next attempt, if keepAction has read it.
@@ -63,8 +72,10 @@ func (a *attempt) foreignAction() bool {
 // reportForeignAction counts the response only if the visitor's other variants lack the action too.
 func (a *attempt) reportForeignAction(result flight.Result, sample report.Sample) {
 	switch v := a.hop.visit; {
-	case v.action == nil, a.purpose == purpose.Search, v.search == maybeElsewhere:
+	case a.purpose == purpose.Search, v.search == maybeElsewhere:
 		a.pick.Cancel()
+	case v.action == nil: // it cannot be repeated, so it is only worth a warning
+		a.reportUncounted(result, sample)
 	case v.search == notSearched:
 		v.held = &heldMiss{a.pick, result, sample}
 	default:

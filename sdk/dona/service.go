@@ -10,6 +10,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/routetest"
 	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
@@ -35,6 +36,7 @@ type Service struct {
 	pages     recentPages
 	rehearsal rehearsalState
 	history   pageHistory
+	failures  routetest.Failures
 	confirmed confirmations
 	probing   sync.Once
 

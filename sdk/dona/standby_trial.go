@@ -9,8 +9,11 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
-// standbyOnTrial returns the standby that the hosts want to compare with a failing variant.
+// standbyOnTrial returns the standby that hosts up to 0.6.0 want to compare with a failing variant.
 func standbyOnTrial(config *donav1.ConfigSnapshot) *donav1.VariantWeight {
+	if config.GetRouteWatch() != nil {
+		return nil
+	}
 	for _, w := range config.GetWeights() {
 		if w.TrialBasisPoints > 0 && w.Standby && w.Weight == 0 {
 			return w
@@ -40,7 +43,7 @@ func (h *hop) tryStandby(req *http.Request, pick *Pick) {
 		}
 		pick.Cancel()
 		*pick = other
-		h.purpose = purpose.Trial
+		h.purpose, h.readOnly = purpose.Trial, true
 	}
 	pick.assigned = trial
 }

@@ -71,7 +71,7 @@ func (h *hop) updateCookie(req *http.Request, resp *http.Response, current, serv
 	isNewVariant := len(tags) == 0 || tags[0] != served
 	if !missed && !v.FromPage && isNewVariant {
 		tags, changed = slices.Insert(without(tags, served), 0, served), true
-		if h.purpose == purpose.Trial { // the page gets its assets from the standby, but must not post to it
+		if h.readOnly { // the page gets its assets from the old version, but must not post to it
 			tags = slices.Compact([]string{current, served})
 		}
 	}

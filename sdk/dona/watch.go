@@ -193,7 +193,7 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 		}
 		full := withLastResort(have.Config(), f.GetLastResort())
 		full.UpstreamTimeoutMs, full.Rehearsal = f.GetUpstreamTimeoutMs(), f.GetRehearsal()
-		full.Preview = f.GetPreview()
+		full.Preview, full.RouteWatch = f.GetPreview(), f.GetRouteWatch()
 		s.signer.SetKey(f.GetCookieKey())
 		f = full
 	}
@@ -236,7 +236,8 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 // about one version.
 func sameOutsideChecksum(a, b *donav1.ConfigSnapshot) bool {
 	sameForIngress := a.GetUpstreamTimeoutMs() == b.GetUpstreamTimeoutMs() && proto.Equal(a.GetRehearsal(), b.GetRehearsal())
-	return sameForIngress && proto.Equal(a.GetPreview(), b.GetPreview()) && proto.Equal(a.GetLastResort(), b.GetLastResort())
+	sameForRollout := proto.Equal(a.GetPreview(), b.GetPreview()) && proto.Equal(a.GetRouteWatch(), b.GetRouteWatch())
+	return sameForIngress && sameForRollout && proto.Equal(a.GetLastResort(), b.GetLastResort())
 }
 
 // compile prepares a snapshot for this caller. Only the watch calls it.

@@ -194,6 +194,62 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
 }
 
+// Whether a client used a service before the current release.
+type ClientStanding int32
+
+const (
+	ClientStanding_CLIENT_STANDING_UNSPECIFIED ClientStanding = 0 // from a caller up to 0.6.0
+	ClientStanding_CLIENT_STANDING_UNKNOWN     ClientStanding = 1
+	ClientStanding_CLIENT_STANDING_NEW         ClientStanding = 2
+	ClientStanding_CLIENT_STANDING_RETURNING   ClientStanding = 3
+	ClientStanding_CLIENT_STANDING_ONLY        ClientStanding = 4 // it is returning, and the caller has seen no other client
+)
+
+// Enum value maps for ClientStanding.
+var (
+	ClientStanding_name = map[int32]string{
+		0: "CLIENT_STANDING_UNSPECIFIED",
+		1: "CLIENT_STANDING_UNKNOWN",
+		2: "CLIENT_STANDING_NEW",
+		3: "CLIENT_STANDING_RETURNING",
+		4: "CLIENT_STANDING_ONLY",
+	}
+	ClientStanding_value = map[string]int32{
+		"CLIENT_STANDING_UNSPECIFIED": 0,
+		"CLIENT_STANDING_UNKNOWN":     1,
+		"CLIENT_STANDING_NEW":         2,
+		"CLIENT_STANDING_RETURNING":   3,
+		"CLIENT_STANDING_ONLY":        4,
+	}
+)
+
+func (x ClientStanding) Enum() *ClientStanding {
+	p := new(ClientStanding)
+	*p = x
+	return p
+}
+
+func (x ClientStanding) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ClientStanding) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[3].Descriptor()
+}
+
+func (ClientStanding) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[3]
+}
+
+func (x ClientStanding) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ClientStanding.Descriptor instead.
+func (ClientStanding) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+}
+
 // RedirectKind is where a redirect leads.
 type RedirectKind int32
 
@@ -237,11 +293,11 @@ func (x RedirectKind) String() string {
 }
 
 func (RedirectKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[3].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[4].Descriptor()
 }
 
 func (RedirectKind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[3]
+	return &file_dona_v1_control_proto_enumTypes[4]
 }
 
 func (x RedirectKind) Number() protoreflect.EnumNumber {
@@ -250,7 +306,7 @@ func (x RedirectKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RedirectKind.Descriptor instead.
 func (RedirectKind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
 }
 
 type ConfigSnapshot_Form int32
@@ -289,11 +345,11 @@ func (x ConfigSnapshot_Form) String() string {
 }
 
 func (ConfigSnapshot_Form) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[4].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
 }
 
 func (ConfigSnapshot_Form) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[4]
+	return &file_dona_v1_control_proto_enumTypes[5]
 }
 
 func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
@@ -344,11 +400,11 @@ func (x ConfigSnapshot_Section) String() string {
 }
 
 func (ConfigSnapshot_Section) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[5].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
 }
 
 func (ConfigSnapshot_Section) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[5]
+	return &file_dona_v1_control_proto_enumTypes[6]
 }
 
 func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
@@ -396,11 +452,11 @@ func (x LastResortEndpoint_Cause) String() string {
 }
 
 func (LastResortEndpoint_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[6].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
 }
 
 func (LastResortEndpoint_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[6]
+	return &file_dona_v1_control_proto_enumTypes[7]
 }
 
 func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
@@ -500,11 +556,11 @@ func (x Condition_Operator) String() string {
 }
 
 func (Condition_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[7].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
 }
 
 func (Condition_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[7]
+	return &file_dona_v1_control_proto_enumTypes[8]
 }
 
 func (x Condition_Operator) Number() protoreflect.EnumNumber {
@@ -585,11 +641,11 @@ func (x TargetingRule_Operator) String() string {
 }
 
 func (TargetingRule_Operator) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[8].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
 }
 
 func (TargetingRule_Operator) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[8]
+	return &file_dona_v1_control_proto_enumTypes[9]
 }
 
 func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
@@ -634,11 +690,11 @@ func (x AuditEvent_Decision) String() string {
 }
 
 func (AuditEvent_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[9].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
 }
 
 func (AuditEvent_Decision) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[9]
+	return &file_dona_v1_control_proto_enumTypes[10]
 }
 
 func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
@@ -647,7 +703,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38, 0}
 }
 
 type AnalysisQuery_When int32
@@ -683,11 +739,11 @@ func (x AnalysisQuery_When) String() string {
 }
 
 func (AnalysisQuery_When) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[10].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
 }
 
 func (AnalysisQuery_When) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[10]
+	return &file_dona_v1_control_proto_enumTypes[11]
 }
 
 func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
@@ -696,7 +752,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -760,11 +816,11 @@ func (x ControlRolloutRequest_Action) String() string {
 }
 
 func (ControlRolloutRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[11].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
 }
 
 func (ControlRolloutRequest_Action) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[11]
+	return &file_dona_v1_control_proto_enumTypes[12]
 }
 
 func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
@@ -773,7 +829,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type RolloutStatus_State int32
@@ -827,11 +883,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[12].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[12]
+	return &file_dona_v1_control_proto_enumTypes[13]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -840,7 +896,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -879,11 +935,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[13]
+	return &file_dona_v1_control_proto_enumTypes[14]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -892,7 +948,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 type Deployment_State int32
@@ -937,11 +993,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -950,7 +1006,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
 }
 
 type EndpointHealth_State int32
@@ -989,11 +1045,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[15]
+	return &file_dona_v1_control_proto_enumTypes[16]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1002,7 +1058,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66, 0}
 }
 
 type Empty struct {
@@ -1591,7 +1647,10 @@ type ConfigSnapshot struct {
 	Rehearsal *RehearsalSettings `protobuf:"bytes,18,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
 	// current value; absent = no rollout is running. GetStatus omits it.
-	Preview       *PreviewTarget `protobuf:"bytes,19,opt,name=preview,proto3" json:"preview,omitempty"`
+	Preview *PreviewTarget `protobuf:"bytes,19,opt,name=preview,proto3" json:"preview,omitempty"`
+	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
+	// current value; absent = no calls are sampled, or the host is 0.6.0 or older. GetStatus omits it.
+	RouteWatch    *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1755,6 +1814,13 @@ func (x *ConfigSnapshot) GetRehearsal() *RehearsalSettings {
 func (x *ConfigSnapshot) GetPreview() *PreviewTarget {
 	if x != nil {
 		return x.Preview
+	}
+	return nil
+}
+
+func (x *ConfigSnapshot) GetRouteWatch() *RouteWatch {
+	if x != nil {
+		return x.RouteWatch
 	}
 	return nil
 }
@@ -3270,6 +3336,187 @@ func (x *StatsBatch) GetRehearsals() []*RehearsalReport {
 	return nil
 }
 
+// Tells callers which routes look worse on a new version. A caller that follows it ignores
+// VariantWeight.trial_basis_points.
+type RouteWatch struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Tests []*RouteTest           `protobuf:"bytes,1,rep,name=tests,proto3" json:"tests,omitempty"` // at most 16
+	// During a bake: the visitor may get the fallback's response to a read that had a server error,
+	// unless its route is in worked_routes.
+	CoversUntried bool     `protobuf:"varint,2,opt,name=covers_untried,json=coversUntried,proto3" json:"covers_untried,omitempty"`
+	WorkedRoutes  []uint32 `protobuf:"fixed32,3,rep,packed,name=worked_routes,json=workedRoutes,proto3" json:"worked_routes,omitempty"`    // hashes; at most 128
+	UnnamedRoutes []uint32 `protobuf:"fixed32,4,rep,packed,name=unnamed_routes,json=unnamedRoutes,proto3" json:"unnamed_routes,omitempty"` // hashes of suspected routes, whose names a caller should log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteWatch) Reset() {
+	*x = RouteWatch{}
+	mi := &file_dona_v1_control_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteWatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteWatch) ProtoMessage() {}
+
+func (x *RouteWatch) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
+func (*RouteWatch) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RouteWatch) GetTests() []*RouteTest {
+	if x != nil {
+		return x.Tests
+	}
+	return nil
+}
+
+func (x *RouteWatch) GetCoversUntried() bool {
+	if x != nil {
+		return x.CoversUntried
+	}
+	return false
+}
+
+func (x *RouteWatch) GetWorkedRoutes() []uint32 {
+	if x != nil {
+		return x.WorkedRoutes
+	}
+	return nil
+}
+
+func (x *RouteWatch) GetUnnamedRoutes() []uint32 {
+	if x != nil {
+		return x.UnnamedRoutes
+	}
+	return nil
+}
+
+// A client whose request has just had the symptom sends its next one for that page to the old version.
+type RouteTest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`                               // the new version
+	ReadVariant   string                 `protobuf:"bytes,2,opt,name=read_variant,json=readVariant,proto3" json:"read_variant,omitempty"`    // gets GET and HEAD requests, even if it is quarantined
+	WriteVariant  string                 `protobuf:"bytes,3,opt,name=write_variant,json=writeVariant,proto3" json:"write_variant,omitempty"` // gets the others; empty = they are not moved
+	Route         uint32                 `protobuf:"fixed32,4,opt,name=route,proto3" json:"route,omitempty"`                                 // a hash; 0 = any
+	Query         uint32                 `protobuf:"fixed32,5,opt,name=query,proto3" json:"query,omitempty"`                                 // the sum of CallSample.query and handler; 1 = neither, and 0 = any
+	Symptom       string                 `protobuf:"bytes,6,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Statuses      []uint32               `protobuf:"varint,7,rep,packed,name=statuses,proto3" json:"statuses,omitempty"`                         // HTTP statuses that also have the symptom
+	UntilUnix     int64                  `protobuf:"varint,8,opt,name=until_unix,json=untilUnix,proto3" json:"until_unix,omitempty"`             // the test ends then, even without a host
+	OnlyReturning bool                   `protobuf:"varint,9,opt,name=only_returning,json=onlyReturning,proto3" json:"only_returning,omitempty"` // only for clients that used the site before the release
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouteTest) Reset() {
+	*x = RouteTest{}
+	mi := &file_dona_v1_control_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouteTest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouteTest) ProtoMessage() {}
+
+func (x *RouteTest) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
+func (*RouteTest) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *RouteTest) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *RouteTest) GetReadVariant() string {
+	if x != nil {
+		return x.ReadVariant
+	}
+	return ""
+}
+
+func (x *RouteTest) GetWriteVariant() string {
+	if x != nil {
+		return x.WriteVariant
+	}
+	return ""
+}
+
+func (x *RouteTest) GetRoute() uint32 {
+	if x != nil {
+		return x.Route
+	}
+	return 0
+}
+
+func (x *RouteTest) GetQuery() uint32 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
+}
+
+func (x *RouteTest) GetSymptom() string {
+	if x != nil {
+		return x.Symptom
+	}
+	return ""
+}
+
+func (x *RouteTest) GetStatuses() []uint32 {
+	if x != nil {
+		return x.Statuses
+	}
+	return nil
+}
+
+func (x *RouteTest) GetUntilUnix() int64 {
+	if x != nil {
+		return x.UntilUnix
+	}
+	return 0
+}
+
+func (x *RouteTest) GetOnlyReturning() bool {
+	if x != nil {
+		return x.OnlyReturning
+	}
+	return false
+}
+
 // Asks proxies to report the pages that visitors use, and to get second opinions.
 type RehearsalSettings struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -3286,7 +3533,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3545,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3558,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -3362,7 +3609,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3621,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3634,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -3434,7 +3681,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3693,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3706,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -3528,7 +3775,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3540,7 +3787,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3553,7 +3800,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Page) GetUrl() string {
@@ -3614,7 +3861,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3873,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3886,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -3704,7 +3951,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +3963,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +3976,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -3772,7 +4019,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3784,7 +4031,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3797,7 +4044,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -3833,7 +4080,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3845,7 +4092,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3858,7 +4105,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FlagUse) GetService() string {
@@ -3895,7 +4142,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +4154,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +4167,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -3985,7 +4232,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4244,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4257,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -4149,7 +4396,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4408,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4421,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -4252,7 +4499,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4511,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4524,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -4362,7 +4609,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4374,7 +4621,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4387,7 +4634,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -4436,7 +4683,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4448,7 +4695,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4461,7 +4708,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -4563,7 +4810,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4575,7 +4822,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4588,7 +4835,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -4870,7 +5117,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4882,7 +5129,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4895,7 +5142,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -4930,7 +5177,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4942,7 +5189,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +5202,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -5006,7 +5253,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5265,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5278,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -5166,7 +5413,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5178,7 +5425,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5191,7 +5438,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -5258,7 +5505,7 @@ type RolloutStatus struct {
 	SecondsLeft        uint32                 `protobuf:"varint,25,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`                        // compare gate: estimated time until the promotion; 0 = unknown
 	Difference         string                 `protobuf:"bytes,26,opt,name=difference,proto3" json:"difference,omitempty"`                                              // compare gate or rehearsal: what looks worse or caused the rollback, as SYMPTOM or SYMPTOM:ROUTE
 	TrafficBasisPoints uint32                 `protobuf:"varint,27,opt,name=traffic_basis_points,json=trafficBasisPoints,proto3" json:"traffic_basis_points,omitempty"` // rolling update: the canary's share, estimated from the numbers of pods and joined proxies
-	Warnings           []string               `protobuf:"bytes,28,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // settings that weaken this rollout or harm its users
+	Warnings           []string               `protobuf:"bytes,28,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // routes that look worse, and settings that weaken this rollout or harm its users
 	Differences        []string               `protobuf:"bytes,29,rep,name=differences,proto3" json:"differences,omitempty"`                                            // every difference that was found and is not accepted yet
 	Accepted           []string               `protobuf:"bytes,30,rep,name=accepted,proto3" json:"accepted,omitempty"`                                                  // by the accept list, by ACCEPT_DIFFERENCE or by inheritance
 	Inherited          []string               `protobuf:"bytes,31,rep,name=inherited,proto3" json:"inherited,omitempty"`                                                // the part of accepted that comes from superseded variants
@@ -5269,7 +5516,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5281,7 +5528,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5294,7 +5541,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -5535,7 +5782,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +5794,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +5807,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -5618,7 +5865,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5630,7 +5877,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5643,7 +5890,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -5747,7 +5994,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5759,7 +6006,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5772,7 +6019,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -5851,7 +6098,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5863,7 +6110,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5876,7 +6123,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -5929,7 +6176,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5941,7 +6188,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5954,7 +6201,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Artifact) GetService() string {
@@ -6018,7 +6265,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6030,7 +6277,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6043,7 +6290,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -6089,7 +6336,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6101,7 +6348,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6114,7 +6361,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Release) GetService() string {
@@ -6186,7 +6433,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6198,7 +6445,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6211,7 +6458,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -6287,7 +6534,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6299,7 +6546,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6312,7 +6559,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Deployment) GetId() string {
@@ -6391,7 +6638,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6403,7 +6650,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6416,7 +6663,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -6466,7 +6713,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6478,7 +6725,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6491,7 +6738,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -6544,7 +6791,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6556,7 +6803,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6569,7 +6816,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -6672,7 +6919,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6684,7 +6931,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6697,7 +6944,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -6734,7 +6981,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +6993,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +7006,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -6904,7 +7151,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6916,7 +7163,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6929,7 +7176,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -6996,7 +7243,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7008,7 +7255,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7021,7 +7268,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -7081,7 +7328,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7093,7 +7340,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7106,7 +7353,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -7170,7 +7417,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7182,7 +7429,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7195,7 +7442,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -7238,7 +7485,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7250,7 +7497,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7263,7 +7510,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -7305,7 +7552,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7317,7 +7564,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7330,7 +7577,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -7421,7 +7668,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7433,7 +7680,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7446,7 +7693,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -7532,7 +7779,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7544,7 +7791,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7557,7 +7804,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -7608,7 +7855,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7620,7 +7867,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7633,7 +7880,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -7683,7 +7930,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7695,7 +7942,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7708,7 +7955,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Ingress) GetService() string {
@@ -7749,7 +7996,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +8008,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +8021,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -7800,7 +8047,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7812,7 +8059,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7825,7 +8072,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -7846,7 +8093,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8105,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +8118,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SharedService) GetService() string {
@@ -7904,7 +8151,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7916,7 +8163,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7929,7 +8176,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -7948,7 +8195,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7960,7 +8207,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7973,7 +8220,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -7992,7 +8239,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8004,7 +8251,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8017,7 +8264,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -8036,7 +8283,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8048,7 +8295,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8061,7 +8308,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -8081,7 +8328,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8093,7 +8340,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8106,7 +8353,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -8133,7 +8380,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8145,7 +8392,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8158,7 +8405,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -8185,7 +8432,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8197,7 +8444,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8210,7 +8457,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -8235,7 +8482,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8247,7 +8494,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8260,7 +8507,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 type ListServicesReply struct {
@@ -8272,7 +8519,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8284,7 +8531,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8297,7 +8544,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -8322,7 +8569,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8334,7 +8581,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8347,7 +8594,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -8412,7 +8659,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8424,7 +8671,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8437,7 +8684,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -8497,18 +8744,19 @@ type Comparison struct {
 	AfterCanary *ComparedTraffic `protobuf:"bytes,9,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
 	// With StartRolloutRequest.rehearse: first the whole service, and then up to 32 routes on which
 	// pairs differed and the canary has never succeeded.
-	SecondOpinions   []*RouteOpinions `protobuf:"bytes,10,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
-	FailedRoutes     []*FailedRoute   `protobuf:"bytes,11,rep,name=failed_routes,json=failedRoutes,proto3" json:"failed_routes,omitempty"`              // up to 64
-	UntestedRoutes   uint32           `protobuf:"varint,12,opt,name=untested_routes,json=untestedRoutes,proto3" json:"untested_routes,omitempty"`       // how many routes have worked on stable, and had no request on the canary
-	BlockedAddresses uint32           `protobuf:"varint,13,opt,name=blocked_addresses,json=blockedAddresses,proto3" json:"blocked_addresses,omitempty"` // anonymous clients that only the canary blocks; their requests are not compared
-	BlockedRequests  uint32           `protobuf:"varint,14,opt,name=blocked_requests,json=blockedRequests,proto3" json:"blocked_requests,omitempty"`    // their rejections that were counted before they were recognized
+	SecondOpinions   []*RouteOpinions  `protobuf:"bytes,10,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
+	FailedRoutes     []*FailedRoute    `protobuf:"bytes,11,rep,name=failed_routes,json=failedRoutes,proto3" json:"failed_routes,omitempty"`              // up to 64
+	UntestedRoutes   uint32            `protobuf:"varint,12,opt,name=untested_routes,json=untestedRoutes,proto3" json:"untested_routes,omitempty"`       // how many routes have worked on stable, and had no request on the canary
+	BlockedAddresses uint32            `protobuf:"varint,13,opt,name=blocked_addresses,json=blockedAddresses,proto3" json:"blocked_addresses,omitempty"` // anonymous clients that only the canary blocks; their requests are not compared
+	BlockedRequests  uint32            `protobuf:"varint,14,opt,name=blocked_requests,json=blockedRequests,proto3" json:"blocked_requests,omitempty"`    // their rejections that were counted before they were recognized
+	SuspectedRoutes  []*SuspectedRoute `protobuf:"bytes,15,rep,name=suspected_routes,json=suspectedRoutes,proto3" json:"suspected_routes,omitempty"`     // the strongest evidence first
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8520,7 +8768,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8533,7 +8781,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -8634,6 +8882,114 @@ func (x *Comparison) GetBlockedRequests() uint32 {
 	return 0
 }
 
+func (x *Comparison) GetSuspectedRoutes() []*SuspectedRoute {
+	if x != nil {
+		return x.SuspectedRoutes
+	}
+	return nil
+}
+
+// SuspectedRoute is a page, a route or the service, whose recent outcomes are worse on the canary.
+type SuspectedRoute struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Route         string                 `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"` // as in FailedRoute; empty for the service
+	Symptom       string                 `protobuf:"bytes,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`                                  // human-readable
+	Clients       uint32                 `protobuf:"varint,4,opt,name=clients,proto3" json:"clients,omitempty"`                               // that had the symptom
+	Corroborated  bool                   `protobuf:"varint,5,opt,name=corroborated,proto3" json:"corroborated,omitempty"`                     // several clients or the site's only one have it, and stable has not failed alike
+	Proven        bool                   `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`                                 // stable has worked for those clients between the canary's failures
+	Recent        bool                   `protobuf:"varint,7,opt,name=recent,proto3" json:"recent,omitempty"`                                 // it has failed in the last minute
+	OlderCallers  bool                   `protobuf:"varint,8,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"` // callers up to 0.6.0, which run no tests, have reported it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuspectedRoute) Reset() {
+	*x = SuspectedRoute{}
+	mi := &file_dona_v1_control_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuspectedRoute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuspectedRoute) ProtoMessage() {}
+
+func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
+func (*SuspectedRoute) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *SuspectedRoute) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *SuspectedRoute) GetSymptom() string {
+	if x != nil {
+		return x.Symptom
+	}
+	return ""
+}
+
+func (x *SuspectedRoute) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *SuspectedRoute) GetClients() uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
+}
+
+func (x *SuspectedRoute) GetCorroborated() bool {
+	if x != nil {
+		return x.Corroborated
+	}
+	return false
+}
+
+func (x *SuspectedRoute) GetProven() bool {
+	if x != nil {
+		return x.Proven
+	}
+	return false
+}
+
+func (x *SuspectedRoute) GetRecent() bool {
+	if x != nil {
+		return x.Recent
+	}
+	return false
+}
+
+func (x *SuspectedRoute) GetOlderCallers() bool {
+	if x != nil {
+		return x.OlderCallers
+	}
+	return false
+}
+
 // FailedRoute is a route, or one page of it, that has worked on stable and only failed on the canary.
 type FailedRoute struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8661,7 +9017,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8673,7 +9029,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8686,7 +9042,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -8816,7 +9172,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8828,7 +9184,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8841,7 +9197,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -8885,7 +9241,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8897,7 +9253,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8910,7 +9266,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -8961,7 +9317,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8973,7 +9329,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8986,7 +9342,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -9048,17 +9404,18 @@ type SymptomCount struct {
 	// requests. A period omits those in earlier_clients.
 	Clients []uint64 `protobuf:"varint,3,rep,packed,name=clients,proto3" json:"clients,omitempty"`
 	// Clients of this period that had already reached each of those levels in an earlier one.
-	EarlierClients []uint64 `protobuf:"varint,4,rep,packed,name=earlier_clients,json=earlierClients,proto3" json:"earlier_clients,omitempty"`
-	ClientRates    float64  `protobuf:"fixed64,5,opt,name=client_rates,json=clientRates,proto3" json:"client_rates,omitempty"` // the sum of each client's rate; divide by Cohort.clients for the mean
-	Code           string   `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                    // the latest status with this symptom, in totals only
-	Visitors       uint64   `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`                           // those of Cohort.visitors that had the symptom
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	EarlierClients   []uint64 `protobuf:"varint,4,rep,packed,name=earlier_clients,json=earlierClients,proto3" json:"earlier_clients,omitempty"`
+	ClientRates      float64  `protobuf:"fixed64,5,opt,name=client_rates,json=clientRates,proto3" json:"client_rates,omitempty"`               // the sum of each client's rate; divide by Cohort.clients for the mean
+	Code             string   `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                                  // the latest status with this symptom, in totals only
+	Visitors         uint64   `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`                                         // those of Cohort.visitors that had the symptom
+	RepeatedRequests uint64   `protobuf:"varint,8,opt,name=repeated_requests,json=repeatedRequests,proto3" json:"repeated_requests,omitempty"` // those in which one or two clients, among others, kept failing on a route; in totals only
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9070,7 +9427,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9083,7 +9440,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -9135,6 +9492,13 @@ func (x *SymptomCount) GetVisitors() uint64 {
 	return 0
 }
 
+func (x *SymptomCount) GetRepeatedRequests() uint64 {
+	if x != nil {
+		return x.RepeatedRequests
+	}
+	return 0
+}
+
 // The details of a call that a caller selected for the compare gate.
 type CallSample struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
@@ -9157,15 +9521,24 @@ type CallSample struct {
 	RedirectRoute     uint32                 `protobuf:"fixed32,17,opt,name=redirect_route,json=redirectRoute,proto3" json:"redirect_route,omitempty"` // with REDIRECT_KIND_WITHIN_SITE, a hash of the target's route
 	AnonymousRead     bool                   `protobuf:"varint,18,opt,name=anonymous_read,json=anonymousRead,proto3" json:"anonymous_read,omitempty"`  // an outside client's GET or HEAD without cookies or credentials
 	// With RehearsalSettings, a proxy also knows how the page did on stable before the rollout.
-	WorksOnStable   bool `protobuf:"varint,19,opt,name=works_on_stable,json=worksOnStable,proto3" json:"works_on_stable,omitempty"`       // it usually succeeded
-	WorkedForClient bool `protobuf:"varint,20,opt,name=worked_for_client,json=workedForClient,proto3" json:"worked_for_client,omitempty"` // so did this client's latest request for it
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	WorksOnStable   bool           `protobuf:"varint,19,opt,name=works_on_stable,json=worksOnStable,proto3" json:"works_on_stable,omitempty"`       // it usually succeeded
+	WorkedForClient bool           `protobuf:"varint,20,opt,name=worked_for_client,json=workedForClient,proto3" json:"worked_for_client,omitempty"` // so did this client's latest request for it
+	Handler         uint32         `protobuf:"fixed32,21,opt,name=handler,proto3" json:"handler,omitempty"`                                         // a hash of what else selects the page: a GraphQL operation, or a parameter such as _action
+	Operation       string         `protobuf:"bytes,22,opt,name=operation,proto3" json:"operation,omitempty"`                                       // the name of that GraphQL operation; at most 64 bytes
+	Network         uint32         `protobuf:"fixed32,23,opt,name=network,proto3" json:"network,omitempty"`                                         // like source, but also if the request brought a unit
+	Standing        ClientStanding `protobuf:"varint,24,opt,name=standing,proto3,enum=dona.v1.ClientStanding" json:"standing,omitempty"`
+	Credentials     bool           `protobuf:"varint,25,opt,name=credentials,proto3" json:"credentials,omitempty"` // the request has the header Authorization or X-Api-Key
+	Test            bool           `protobuf:"varint,26,opt,name=test,proto3" json:"test,omitempty"`               // the old version got the request, or a copy of it, because the client had failed on the new one
+	// With RouteWatch: the call is not part of the statistics. It is a copy, or a server action that
+	// may belong to another variant's page.
+	Uncounted     bool `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9177,7 +9550,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9190,7 +9563,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -9333,6 +9706,55 @@ func (x *CallSample) GetWorkedForClient() bool {
 	return false
 }
 
+func (x *CallSample) GetHandler() uint32 {
+	if x != nil {
+		return x.Handler
+	}
+	return 0
+}
+
+func (x *CallSample) GetOperation() string {
+	if x != nil {
+		return x.Operation
+	}
+	return ""
+}
+
+func (x *CallSample) GetNetwork() uint32 {
+	if x != nil {
+		return x.Network
+	}
+	return 0
+}
+
+func (x *CallSample) GetStanding() ClientStanding {
+	if x != nil {
+		return x.Standing
+	}
+	return ClientStanding_CLIENT_STANDING_UNSPECIFIED
+}
+
+func (x *CallSample) GetCredentials() bool {
+	if x != nil {
+		return x.Credentials
+	}
+	return false
+}
+
+func (x *CallSample) GetTest() bool {
+	if x != nil {
+		return x.Test
+	}
+	return false
+}
+
+func (x *CallSample) GetUncounted() bool {
+	if x != nil {
+		return x.Uncounted
+	}
+	return false
+}
+
 var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
@@ -9396,7 +9818,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vlistener_id\x18\t \x01(\tR\n" +
 	"listenerId\x12+\n" +
 	"\x11supports_previews\x18\n" +
-	" \x01(\bR\x10supportsPreviews\"\xa5\b\n" +
+	" \x01(\bR\x10supportsPreviews\"\xdb\b\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -9419,7 +9841,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"cookie_key\x18\x10 \x01(\fR\tcookieKey\x12.\n" +
 	"\x13upstream_timeout_ms\x18\x11 \x01(\rR\x11upstreamTimeoutMs\x128\n" +
 	"\trehearsal\x18\x12 \x01(\v2\x1a.dona.v1.RehearsalSettingsR\trehearsal\x120\n" +
-	"\apreview\x18\x13 \x01(\v2\x16.dona.v1.PreviewTargetR\apreview\"O\n" +
+	"\apreview\x18\x13 \x01(\v2\x16.dona.v1.PreviewTargetR\apreview\x124\n" +
+	"\vroute_watch\x18\x14 \x01(\v2\x13.dona.v1.RouteWatchR\n" +
+	"routeWatch\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -9612,7 +10036,24 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"sentUnixMs\x128\n" +
 	"\n" +
 	"rehearsals\x18\x0f \x03(\v2\x18.dona.v1.RehearsalReportR\n" +
-	"rehearsals\"\xc2\x01\n" +
+	"rehearsals\"\xa9\x01\n" +
+	"\n" +
+	"RouteWatch\x12(\n" +
+	"\x05tests\x18\x01 \x03(\v2\x12.dona.v1.RouteTestR\x05tests\x12%\n" +
+	"\x0ecovers_untried\x18\x02 \x01(\bR\rcoversUntried\x12#\n" +
+	"\rworked_routes\x18\x03 \x03(\aR\fworkedRoutes\x12%\n" +
+	"\x0eunnamed_routes\x18\x04 \x03(\aR\runnamedRoutes\"\x95\x02\n" +
+	"\tRouteTest\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
+	"\fread_variant\x18\x02 \x01(\tR\vreadVariant\x12#\n" +
+	"\rwrite_variant\x18\x03 \x01(\tR\fwriteVariant\x12\x14\n" +
+	"\x05route\x18\x04 \x01(\aR\x05route\x12\x14\n" +
+	"\x05query\x18\x05 \x01(\aR\x05query\x12\x18\n" +
+	"\asymptom\x18\x06 \x01(\tR\asymptom\x12\x1a\n" +
+	"\bstatuses\x18\a \x03(\rR\bstatuses\x12\x1d\n" +
+	"\n" +
+	"until_unix\x18\b \x01(\x03R\tuntilUnix\x12%\n" +
+	"\x0eonly_returning\x18\t \x01(\bR\ronlyReturning\"\xc2\x01\n" +
 	"\x11RehearsalSettings\x12\x18\n" +
 	"\aexclude\x18\x01 \x03(\tR\aexclude\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -10181,7 +10622,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\xc4\x05\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x88\x06\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -10198,7 +10639,17 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rfailed_routes\x18\v \x03(\v2\x14.dona.v1.FailedRouteR\ffailedRoutes\x12'\n" +
 	"\x0funtested_routes\x18\f \x01(\rR\x0euntestedRoutes\x12+\n" +
 	"\x11blocked_addresses\x18\r \x01(\rR\x10blockedAddresses\x12)\n" +
-	"\x10blocked_requests\x18\x0e \x01(\rR\x0fblockedRequests\"\xc7\x04\n" +
+	"\x10blocked_requests\x18\x0e \x01(\rR\x0fblockedRequests\x12B\n" +
+	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\"\xeb\x01\n" +
+	"\x0eSuspectedRoute\x12\x14\n" +
+	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
+	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x18\n" +
+	"\aclients\x18\x04 \x01(\rR\aclients\x12\"\n" +
+	"\fcorroborated\x18\x05 \x01(\bR\fcorroborated\x12\x16\n" +
+	"\x06proven\x18\x06 \x01(\bR\x06proven\x12\x16\n" +
+	"\x06recent\x18\a \x01(\bR\x06recent\x12#\n" +
+	"\rolder_callers\x18\b \x01(\bR\folderCallers\"\xc7\x04\n" +
 	"\vFailedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x12\n" +
@@ -10235,7 +10686,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bsymptoms\x18\x04 \x03(\v2\x15.dona.v1.SymptomCountR\bsymptoms\x12\x15\n" +
 	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
 	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xda\x01\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\x87\x02\n" +
 	"\fSymptomCount\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x18\n" +
@@ -10243,7 +10694,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fearlier_clients\x18\x04 \x03(\x04R\x0eearlierClients\x12!\n" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\x96\x05\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\x12+\n" +
+	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\xf1\x06\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -10266,7 +10718,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eredirect_route\x18\x11 \x01(\aR\rredirectRoute\x12%\n" +
 	"\x0eanonymous_read\x18\x12 \x01(\bR\ranonymousRead\x12&\n" +
 	"\x0fworks_on_stable\x18\x13 \x01(\bR\rworksOnStable\x12*\n" +
-	"\x11worked_for_client\x18\x14 \x01(\bR\x0fworkedForClient*\x90\x01\n" +
+	"\x11worked_for_client\x18\x14 \x01(\bR\x0fworkedForClient\x12\x18\n" +
+	"\ahandler\x18\x15 \x01(\aR\ahandler\x12\x1c\n" +
+	"\toperation\x18\x16 \x01(\tR\toperation\x12\x18\n" +
+	"\anetwork\x18\x17 \x01(\aR\anetwork\x123\n" +
+	"\bstanding\x18\x18 \x01(\x0e2\x17.dona.v1.ClientStandingR\bstanding\x12 \n" +
+	"\vcredentials\x18\x19 \x01(\bR\vcredentials\x12\x12\n" +
+	"\x04test\x18\x1a \x01(\bR\x04test\x12\x1c\n" +
+	"\tuncounted\x18\x1b \x01(\bR\tuncounted*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -10286,7 +10745,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fVERDICT_PASS\x10\x01\x12\x12\n" +
 	"\x0eVERDICT_BREACH\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_MISSING\x10\x03*\xb9\x01\n" +
+	"\x0fVERDICT_MISSING\x10\x03*\xa0\x01\n" +
+	"\x0eClientStanding\x12\x1f\n" +
+	"\x1bCLIENT_STANDING_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17CLIENT_STANDING_UNKNOWN\x10\x01\x12\x17\n" +
+	"\x13CLIENT_STANDING_NEW\x10\x02\x12\x1d\n" +
+	"\x19CLIENT_STANDING_RETURNING\x10\x03\x12\x18\n" +
+	"\x14CLIENT_STANDING_ONLY\x10\x04*\xb9\x01\n" +
 	"\fRedirectKind\x12\x1d\n" +
 	"\x19REDIRECT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19REDIRECT_KIND_WITHIN_SITE\x10\x01\x12\x1c\n" +
@@ -10335,290 +10800,298 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 16)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
 	(Verdict)(0),                         // 2: dona.v1.Verdict
-	(RedirectKind)(0),                    // 3: dona.v1.RedirectKind
-	(ConfigSnapshot_Form)(0),             // 4: dona.v1.ConfigSnapshot.Form
-	(ConfigSnapshot_Section)(0),          // 5: dona.v1.ConfigSnapshot.Section
-	(LastResortEndpoint_Cause)(0),        // 6: dona.v1.LastResortEndpoint.Cause
-	(Condition_Operator)(0),              // 7: dona.v1.Condition.Operator
-	(TargetingRule_Operator)(0),          // 8: dona.v1.TargetingRule.Operator
-	(AuditEvent_Decision)(0),             // 9: dona.v1.AuditEvent.Decision
-	(AnalysisQuery_When)(0),              // 10: dona.v1.AnalysisQuery.When
-	(ControlRolloutRequest_Action)(0),    // 11: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_State)(0),             // 12: dona.v1.RolloutStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 13: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 14: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 15: dona.v1.EndpointHealth.State
-	(*Empty)(nil),                        // 16: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 17: dona.v1.EndpointHeartbeat
-	(*GetDrainStatusRequest)(nil),        // 18: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 19: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 20: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 21: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 22: dona.v1.ConfigSnapshot
-	(*PreviewTarget)(nil),                // 23: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 24: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 25: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 26: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 27: dona.v1.VariantWeight
-	(*Route)(nil),                        // 28: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 29: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 30: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 31: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 32: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 33: dona.v1.FlagValue
-	(*Condition)(nil),                    // 34: dona.v1.Condition
-	(*Bucketing)(nil),                    // 35: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 36: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 37: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 38: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 39: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 40: dona.v1.StatsBatch
-	(*RehearsalSettings)(nil),            // 41: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 42: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 43: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 44: dona.v1.Page
-	(*RouteOpinions)(nil),                // 45: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 46: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 47: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 48: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 49: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 50: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 51: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 52: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 53: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 54: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 55: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 56: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 57: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 58: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 59: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 60: dona.v1.RolloutStatus
-	(*BakeStatus)(nil),                   // 61: dona.v1.BakeStatus
-	(*AnalysisResult)(nil),               // 62: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 63: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 64: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 65: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 66: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 67: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 68: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 69: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 70: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 71: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 72: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 73: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 74: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 75: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 76: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 77: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 78: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 79: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 80: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 81: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 82: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 83: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 84: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 85: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 86: dona.v1.IngressRules
-	(*SharedService)(nil),                // 87: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 88: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 89: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 90: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 91: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 92: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 93: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 94: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 95: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 96: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 97: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 98: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 99: dona.v1.Comparison
-	(*FailedRoute)(nil),                  // 100: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 101: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 102: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 103: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 104: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 105: dona.v1.CallSample
-	nil,                                  // 106: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 107: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 108: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 109: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 110: dona.v1.Release.ConfigEntry
-	nil,                                  // 111: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 112: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 113: google.protobuf.Struct
+	(ClientStanding)(0),                  // 3: dona.v1.ClientStanding
+	(RedirectKind)(0),                    // 4: dona.v1.RedirectKind
+	(ConfigSnapshot_Form)(0),             // 5: dona.v1.ConfigSnapshot.Form
+	(ConfigSnapshot_Section)(0),          // 6: dona.v1.ConfigSnapshot.Section
+	(LastResortEndpoint_Cause)(0),        // 7: dona.v1.LastResortEndpoint.Cause
+	(Condition_Operator)(0),              // 8: dona.v1.Condition.Operator
+	(TargetingRule_Operator)(0),          // 9: dona.v1.TargetingRule.Operator
+	(AuditEvent_Decision)(0),             // 10: dona.v1.AuditEvent.Decision
+	(AnalysisQuery_When)(0),              // 11: dona.v1.AnalysisQuery.When
+	(ControlRolloutRequest_Action)(0),    // 12: dona.v1.ControlRolloutRequest.Action
+	(RolloutStatus_State)(0),             // 13: dona.v1.RolloutStatus.State
+	(StartDeploymentRequest_Strategy)(0), // 14: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 15: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 16: dona.v1.EndpointHealth.State
+	(*Empty)(nil),                        // 17: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 18: dona.v1.EndpointHeartbeat
+	(*GetDrainStatusRequest)(nil),        // 19: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 20: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 21: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 22: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 23: dona.v1.ConfigSnapshot
+	(*PreviewTarget)(nil),                // 24: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 25: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 26: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 27: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 28: dona.v1.VariantWeight
+	(*Route)(nil),                        // 29: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 30: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 31: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 32: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 33: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 34: dona.v1.FlagValue
+	(*Condition)(nil),                    // 35: dona.v1.Condition
+	(*Bucketing)(nil),                    // 36: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 37: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 38: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 39: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 40: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 41: dona.v1.StatsBatch
+	(*RouteWatch)(nil),                   // 42: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 43: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 44: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 45: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 46: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 47: dona.v1.Page
+	(*RouteOpinions)(nil),                // 48: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 49: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 50: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 51: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 52: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 53: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 54: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 55: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 56: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 57: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 58: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 59: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 60: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 61: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 62: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 63: dona.v1.RolloutStatus
+	(*BakeStatus)(nil),                   // 64: dona.v1.BakeStatus
+	(*AnalysisResult)(nil),               // 65: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 66: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 67: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 68: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 69: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 70: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 71: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 72: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 73: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 74: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 75: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 76: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 77: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 78: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 79: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 80: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 81: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 82: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 83: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 84: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 85: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 86: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 87: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 88: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 89: dona.v1.IngressRules
+	(*SharedService)(nil),                // 90: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 91: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 92: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 93: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 94: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 95: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 96: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 97: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 98: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 99: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 100: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 101: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 102: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 103: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 104: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 105: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 106: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 107: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 108: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 109: dona.v1.CallSample
+	nil,                                  // 110: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 111: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 112: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 113: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 114: dona.v1.Release.ConfigEntry
+	nil,                                  // 115: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 116: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 117: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	106, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	26,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	27,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	32,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	31,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	112, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	4,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	5,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	24,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	41,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	23,  // 10: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	25,  // 11: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	27,  // 12: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	26,  // 13: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	6,   // 14: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	28,  // 15: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	30,  // 16: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	37,  // 17: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 18: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	33,  // 19: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	34,  // 20: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	7,   // 21: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	35,  // 22: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	8,   // 23: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	34,  // 24: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	36,  // 25: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	35,  // 26: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	32,  // 27: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	39,  // 28: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	50,  // 29: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	51,  // 30: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	52,  // 31: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	53,  // 32: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	50,  // 33: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	49,  // 34: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	48,  // 35: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	46,  // 36: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	43,  // 37: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	42,  // 38: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	44,  // 39: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	45,  // 40: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	45,  // 41: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	47,  // 42: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	105, // 43: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 44: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	9,   // 45: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	58,  // 46: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	57,  // 47: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	28,  // 48: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	56,  // 49: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	113, // 50: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	10,  // 51: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	11,  // 52: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	12,  // 53: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	62,  // 54: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	57,  // 55: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	61,  // 56: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	2,   // 57: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	107, // 58: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	108, // 59: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	109, // 60: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	110, // 61: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	13,  // 62: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	55,  // 63: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	13,  // 64: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	14,  // 65: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	31,  // 66: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	113, // 67: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	113, // 68: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	22,  // 69: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	60,  // 70: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	63,  // 71: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	69,  // 72: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	83,  // 73: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	84,  // 74: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	87,  // 75: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	82,  // 76: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	81,  // 77: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	79,  // 78: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	111, // 79: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	26,  // 80: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	75,  // 81: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	76,  // 82: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	77,  // 83: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	78,  // 84: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	80,  // 85: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	15,  // 86: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	31,  // 87: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	113, // 88: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	113, // 89: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 90: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	53,  // 91: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	84,  // 92: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	65,  // 93: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	67,  // 94: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	101, // 95: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	101, // 96: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	101, // 97: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	101, // 98: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	101, // 99: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	101, // 100: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	101, // 101: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	45,  // 102: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	100, // 103: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	3,   // 104: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	103, // 105: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	103, // 106: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	102, // 107: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	103, // 108: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	103, // 109: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	104, // 110: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	3,   // 111: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	17,  // 112: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	21,  // 113: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	40,  // 114: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	85,  // 115: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	18,  // 116: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	38,  // 117: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	55,  // 118: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	59,  // 119: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	29,  // 120: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	64,  // 121: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	66,  // 122: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	68,  // 123: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	70,  // 124: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	71,  // 125: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	72,  // 126: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	73,  // 127: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	73,  // 128: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	95,  // 129: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	88,  // 130: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	90,  // 131: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	92,  // 132: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	93,  // 133: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	94,  // 134: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	97,  // 135: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	20,  // 136: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	22,  // 137: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	54,  // 138: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	86,  // 139: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	19,  // 140: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	16,  // 141: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	16,  // 142: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	60,  // 143: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	16,  // 144: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	65,  // 145: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	67,  // 146: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	69,  // 147: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	16,  // 148: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	16,  // 149: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	16,  // 150: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	74,  // 151: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	74,  // 152: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	96,  // 153: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	89,  // 154: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	91,  // 155: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	16,  // 156: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	16,  // 157: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	16,  // 158: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	98,  // 159: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	136, // [136:160] is the sub-list for method output_type
-	112, // [112:136] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	110, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	27,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	28,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	33,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	32,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	116, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	25,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	44,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	24,  // 10: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	42,  // 11: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	26,  // 12: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	28,  // 13: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	27,  // 14: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 15: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	29,  // 16: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	31,  // 17: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	38,  // 18: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 19: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	34,  // 20: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	35,  // 21: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 22: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	36,  // 23: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 24: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	35,  // 25: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	37,  // 26: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	36,  // 27: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	33,  // 28: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	40,  // 29: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	53,  // 30: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	54,  // 31: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	55,  // 32: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	56,  // 33: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	53,  // 34: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	52,  // 35: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	51,  // 36: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	49,  // 37: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	46,  // 38: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	43,  // 39: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	45,  // 40: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	47,  // 41: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	48,  // 42: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	48,  // 43: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	50,  // 44: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	109, // 45: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 46: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	10,  // 47: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	61,  // 48: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	60,  // 49: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	29,  // 50: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	59,  // 51: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	117, // 52: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	11,  // 53: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	12,  // 54: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	13,  // 55: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	65,  // 56: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	60,  // 57: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	64,  // 58: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	2,   // 59: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	111, // 60: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	112, // 61: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	113, // 62: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	114, // 63: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	14,  // 64: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	58,  // 65: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	14,  // 66: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	15,  // 67: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	32,  // 68: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	117, // 69: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	117, // 70: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	23,  // 71: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	63,  // 72: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	66,  // 73: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	72,  // 74: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	86,  // 75: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	87,  // 76: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	90,  // 77: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	85,  // 78: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	84,  // 79: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	82,  // 80: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	115, // 81: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	27,  // 82: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	78,  // 83: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	79,  // 84: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	80,  // 85: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	81,  // 86: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	83,  // 87: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	16,  // 88: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	32,  // 89: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	117, // 90: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	117, // 91: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 92: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	56,  // 93: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	87,  // 94: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	68,  // 95: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	70,  // 96: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	105, // 97: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	105, // 98: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	105, // 99: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	105, // 100: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	105, // 101: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	105, // 102: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	105, // 103: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	48,  // 104: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	104, // 105: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	103, // 106: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	4,   // 107: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	107, // 108: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	107, // 109: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	106, // 110: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	107, // 111: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	107, // 112: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	108, // 113: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 114: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 115: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	18,  // 116: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	22,  // 117: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	41,  // 118: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	88,  // 119: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	19,  // 120: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	39,  // 121: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	58,  // 122: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	62,  // 123: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	30,  // 124: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	67,  // 125: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	69,  // 126: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	71,  // 127: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	73,  // 128: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	74,  // 129: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	75,  // 130: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	76,  // 131: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	76,  // 132: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	98,  // 133: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	91,  // 134: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	93,  // 135: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	95,  // 136: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	96,  // 137: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	97,  // 138: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	100, // 139: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	21,  // 140: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	23,  // 141: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	57,  // 142: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	89,  // 143: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	20,  // 144: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	17,  // 145: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	17,  // 146: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	63,  // 147: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	17,  // 148: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	68,  // 149: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	70,  // 150: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	72,  // 151: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	17,  // 152: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	17,  // 153: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	17,  // 154: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	77,  // 155: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	77,  // 156: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	99,  // 157: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	92,  // 158: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	94,  // 159: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	17,  // 160: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	17,  // 161: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	17,  // 162: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	101, // 163: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	140, // [140:164] is the sub-list for method output_type
+	116, // [116:140] is the sub-list for method input_type
+	116, // [116:116] is the sub-list for extension type_name
+	116, // [116:116] is the sub-list for extension extendee
+	0,   // [0:116] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -10634,16 +11107,16 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[39].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[52].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[56].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[41].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[54].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      16,
-			NumMessages:   96,
+			NumEnums:      17,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -39,9 +39,9 @@ type ComparisonState struct {
 	AfterCanary       *TrafficState          `protobuf:"bytes,12,opt,name=after_canary,json=afterCanary,proto3" json:"after_canary,omitempty"`
 	Assignments       []*VisitorAssignment   `protobuf:"bytes,13,rep,name=assignments,proto3" json:"assignments,omitempty"` // of the first visitors that brought a unit
 	SecondOpinions    []*v1.RouteOpinions    `protobuf:"bytes,14,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
-	ServedRoutes      []uint32               `protobuf:"fixed32,15,rep,packed,name=served_routes,json=servedRoutes,proto3" json:"served_routes,omitempty"` // hashes of the routes whose second opinions include a normal response
-	Ledger            *RouteLedger           `protobuf:"bytes,16,opt,name=ledger,proto3" json:"ledger,omitempty"`
-	Redirects         []*RouteRedirect       `protobuf:"bytes,17,rep,name=redirects,proto3" json:"redirects,omitempty"`                                       // least recently used first
+	ServedRoutes      []uint32               `protobuf:"fixed32,15,rep,packed,name=served_routes,json=servedRoutes,proto3" json:"served_routes,omitempty"`    // hashes of the routes whose second opinions include a normal response
+	Ledger            *RouteLedger           `protobuf:"bytes,16,opt,name=ledger,proto3" json:"ledger,omitempty"`                                             // only hosts of 0.6.0 use it
+	Redirects         []*RouteRedirect       `protobuf:"bytes,17,rep,name=redirects,proto3" json:"redirects,omitempty"`                                       // likewise
 	Addresses         []*AddressRecord       `protobuf:"bytes,18,rep,name=addresses,proto3" json:"addresses,omitempty"`                                       // of the latest clients that were blocked
 	ServedClients     []uint32               `protobuf:"fixed32,19,rep,packed,name=served_clients,json=servedClients,proto3" json:"served_clients,omitempty"` // the first clients that got a normal response
 	unknownFields     protoimpl.UnknownFields

@@ -85,6 +85,7 @@ type Rollout struct {
 	Inherited           []string                `protobuf:"bytes,63,rep,name=inherited,proto3" json:"inherited,omitempty"`                                          // the accepted differences of the variants that the canary superseded
 	StableAccepted      []string                `protobuf:"bytes,64,rep,name=stable_accepted,json=stableAccepted,proto3" json:"stable_accepted,omitempty"`          // the differences with which stable was promoted
 	AllDifferences      []string                `protobuf:"bytes,65,rep,name=all_differences,json=allDifferences,proto3" json:"all_differences,omitempty"`          // after a breach: everything that was found, by route if possible
+	Forced              bool                    `protobuf:"varint,66,opt,name=forced,proto3" json:"forced,omitempty"`                                               // an operator promoted it with PROMOTE_ALL
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -530,6 +531,13 @@ func (x *Rollout) GetAllDifferences() []string {
 		return x.AllDifferences
 	}
 	return nil
+}
+
+func (x *Rollout) GetForced() bool {
+	if x != nil {
+		return x.Forced
+	}
+	return false
 }
 
 // While both variants do worse than stable did before the rollout, the canary is paused to find
@@ -1703,7 +1711,8 @@ func (x *QueryResult) GetDifferences() []string {
 	return nil
 }
 
-// trial/<service>: the comparison of a failing promoted variant with its standby.
+// trial/<service>: the comparison of a failing promoted variant with its standby. Only hosts up to
+// 0.6.0 use it.
 type StandbyTrial struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	RolloutId      string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`  // of the promotion
@@ -1944,20 +1953,21 @@ func (x *UsedPage) GetUsedUnix() int64 {
 
 // The calls since a promotion.
 type BakeEvidence struct {
-	state                protoimpl.MessageState  `protogen:"open.v1"`
-	Settings             *v1.BakeSettings        `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	Spec                 *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`                                      // of the promotion
-	Usual                []*UsedPage             `protobuf:"bytes,3,rep,name=usual,proto3" json:"usual,omitempty"`                                    // before the promotion
-	Unused               []*UsedPage             `protobuf:"bytes,4,rep,name=unused,proto3" json:"unused,omitempty"`                                  // of those, the ones that have not succeeded since
-	UsualUnknown         bool                    `protobuf:"varint,5,opt,name=usual_unknown,json=usualUnknown,proto3" json:"usual_unknown,omitempty"` // the service had calls, but no samples of them
-	Comparison           *ComparisonState        `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`                          // only its ledger and what that requires
-	Pairs                []*PairRun              `protobuf:"bytes,7,rep,name=pairs,proto3" json:"pairs,omitempty"`
-	FallbackFailedUnixMs int64                   `protobuf:"varint,8,opt,name=fallback_failed_unix_ms,json=fallbackFailedUnixMs,proto3" json:"fallback_failed_unix_ms,omitempty"` // its latest failure in a second opinion
-	Turns                []*RouteTurns           `protobuf:"bytes,9,rep,name=turns,proto3" json:"turns,omitempty"`
-	Rates                *StandbyTrial           `protobuf:"bytes,10,opt,name=rates,proto3" json:"rates,omitempty"`                                            // the variant's reads and the fallback's second opinions, since a failure
-	FailureLimit         float64                 `protobuf:"fixed64,11,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`        // below this rate, those counts are discarded
-	DifferedUnixMs       int64                   `protobuf:"varint,12,opt,name=differed_unix_ms,json=differedUnixMs,proto3" json:"differed_unix_ms,omitempty"` // the latest second opinion in which the fallback succeeded
-	UsualNotFound        float64                 `protobuf:"fixed64,13,opt,name=usual_not_found,json=usualNotFound,proto3" json:"usual_not_found,omitempty"`   // the share of such responses before the promotion
+	state        protoimpl.MessageState  `protogen:"open.v1"`
+	Settings     *v1.BakeSettings        `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	Spec         *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`                                      // of the promotion
+	Usual        []*UsedPage             `protobuf:"bytes,3,rep,name=usual,proto3" json:"usual,omitempty"`                                    // before the promotion
+	Unused       []*UsedPage             `protobuf:"bytes,4,rep,name=unused,proto3" json:"unused,omitempty"`                                  // of those, the ones that have not succeeded since
+	UsualUnknown bool                    `protobuf:"varint,5,opt,name=usual_unknown,json=usualUnknown,proto3" json:"usual_unknown,omitempty"` // the service had calls, but no samples of them
+	// Only hosts of 0.6.0 use the other fields. They require comparison to be set.
+	Comparison           *ComparisonState `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Pairs                []*PairRun       `protobuf:"bytes,7,rep,name=pairs,proto3" json:"pairs,omitempty"`
+	FallbackFailedUnixMs int64            `protobuf:"varint,8,opt,name=fallback_failed_unix_ms,json=fallbackFailedUnixMs,proto3" json:"fallback_failed_unix_ms,omitempty"` // its latest failure in a second opinion
+	Turns                []*RouteTurns    `protobuf:"bytes,9,rep,name=turns,proto3" json:"turns,omitempty"`
+	Rates                *StandbyTrial    `protobuf:"bytes,10,opt,name=rates,proto3" json:"rates,omitempty"`                                            // the variant's reads and the fallback's second opinions, since a failure
+	FailureLimit         float64          `protobuf:"fixed64,11,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`        // below this rate, those counts are discarded
+	DifferedUnixMs       int64            `protobuf:"varint,12,opt,name=differed_unix_ms,json=differedUnixMs,proto3" json:"differed_unix_ms,omitempty"` // the latest second opinion in which the fallback succeeded
+	UsualNotFound        float64          `protobuf:"fixed64,13,opt,name=usual_not_found,json=usualNotFound,proto3" json:"usual_not_found,omitempty"`   // the share of such responses before the promotion
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -2341,7 +2351,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xb8\x12\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xd0\x12\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2415,7 +2425,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\bdeclared\x18> \x03(\tR\bdeclared\x12\x1c\n" +
 	"\tinherited\x18? \x03(\tR\tinherited\x12'\n" +
 	"\x0fstable_accepted\x18@ \x03(\tR\x0estableAccepted\x12'\n" +
-	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\"\xbc\x01\n" +
+	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\x12\x16\n" +
+	"\x06forced\x18B \x01(\bR\x06forced\"\xbc\x01\n" +
 	"\vCanaryPause\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +

@@ -1081,6 +1081,8 @@ type VariantHistory struct {
 	Updates               map[string]*v1.SyncVariantsRequest `protobuf:"bytes,3,rep,name=updates,proto3" json:"updates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by source: its last request, if that has a canary
 	Bake                  *Bake                              `protobuf:"bytes,4,opt,name=bake,proto3" json:"bake,omitempty"`
 	RegisteredBakeSeconds uint32                             `protobuf:"varint,5,opt,name=registered_bake_seconds,json=registeredBakeSeconds,proto3" json:"registered_bake_seconds,omitempty"` // from the latest endpoint that had the setting
+	Suspicions            *Suspicions                        `protobuf:"bytes,6,opt,name=suspicions,proto3" json:"suspicions,omitempty"`                                                       // set while the outcomes must be evaluated or deleted
+	BakeRollback          *BakeRollback                      `protobuf:"bytes,7,opt,name=bake_rollback,json=bakeRollback,proto3" json:"bake_rollback,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -1150,6 +1152,20 @@ func (x *VariantHistory) GetRegisteredBakeSeconds() uint32 {
 	return 0
 }
 
+func (x *VariantHistory) GetSuspicions() *Suspicions {
+	if x != nil {
+		return x.Suspicions
+	}
+	return nil
+}
+
+func (x *VariantHistory) GetBakeRollback() *BakeRollback {
+	if x != nil {
+		return x.BakeRollback
+	}
+	return nil
+}
+
 // A promoted variant and its fallback. Snapshots depend on it; the evidence is in BakeCalls.
 type Bake struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1159,8 +1175,9 @@ type Bake struct {
 	FallbackSinceMs int64                  `protobuf:"varint,4,opt,name=fallback_since_ms,json=fallbackSinceMs,proto3" json:"fallback_since_ms,omitempty"` // store clock
 	DeadlineMs      int64                  `protobuf:"varint,5,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
 	Unproven        string                 `protobuf:"bytes,6,opt,name=unproven,proto3" json:"unproven,omitempty"` // see dona.v1.BakeStatus
-	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`         // the route for whose test the fallback has the traffic; empty = it does not
+	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`         // only hosts of 0.6.0 set it, and then give the fallback all traffic
 	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`  // the deadline passed before the variant was proven
+	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`    // see Rollout.forced
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1247,6 +1264,13 @@ func (x *Bake) GetTurn() string {
 func (x *Bake) GetExpired() bool {
 	if x != nil {
 		return x.Expired
+	}
+	return false
+}
+
+func (x *Bake) GetForced() bool {
+	if x != nil {
+		return x.Forced
 	}
 	return false
 }
@@ -2275,7 +2299,7 @@ var File_state_v1_service_proto protoreflect.FileDescriptor
 
 const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\x1a\x16state/v1/rollout.proto\"\xcd\x02\n" +
+	"\x16state/v1/service.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x12dona/v1/plan.proto\x1a\x12dona/v1/sync.proto\x1a\x15dona/v1/variant.proto\x1a\x17state/v1/delivery.proto\x1a\x17state/v1/outcomes.proto\x1a\x16state/v1/rollout.proto\"\xcd\x02\n" +
 	"\vServiceHead\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
@@ -2375,19 +2399,23 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xb5\x03\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xa8\x04\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
 	"\aupdates\x18\x03 \x03(\v2%.state.v1.VariantHistory.UpdatesEntryR\aupdates\x12\"\n" +
 	"\x04bake\x18\x04 \x01(\v2\x0e.state.v1.BakeR\x04bake\x126\n" +
-	"\x17registered_bake_seconds\x18\x05 \x01(\rR\x15registeredBakeSeconds\x1a9\n" +
+	"\x17registered_bake_seconds\x18\x05 \x01(\rR\x15registeredBakeSeconds\x124\n" +
+	"\n" +
+	"suspicions\x18\x06 \x01(\v2\x14.state.v1.SuspicionsR\n" +
+	"suspicions\x12;\n" +
+	"\rbake_rollback\x18\a \x01(\v2\x16.state.v1.BakeRollbackR\fbakeRollback\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
 	"\fUpdatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x122\n" +
-	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\x8b\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xa3\x02\n" +
 	"\x04Bake\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x12\x1d\n" +
 	"\n" +
@@ -2398,7 +2426,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"deadlineMs\x12\x1a\n" +
 	"\bunproven\x18\x06 \x01(\tR\bunproven\x12\x12\n" +
 	"\x04turn\x18\a \x01(\tR\x04turn\x12\x18\n" +
-	"\aexpired\x18\b \x01(\bR\aexpired\"\xa3\x06\n" +
+	"\aexpired\x18\b \x01(\bR\aexpired\x12\x16\n" +
+	"\x06forced\x18\t \x01(\bR\x06forced\"\xa3\x06\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2552,19 +2581,21 @@ var file_state_v1_service_proto_goTypes = []any{
 	nil,                            // 33: state.v1.WatcherGroup.ListenersEntry
 	(v1.Reason)(0),                 // 34: dona.v1.Reason
 	(*v1.Endpoint)(nil),            // 35: dona.v1.Endpoint
-	(*v1.BakeSettings)(nil),        // 36: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 37: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 38: state.v1.Leftovers
-	(*Histogram)(nil),              // 39: state.v1.Histogram
-	(*v1.FlagRule)(nil),            // 40: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 41: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 42: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 43: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 44: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 45: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 46: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 47: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 48: dona.v1.SyncVariantsRequest
+	(*Suspicions)(nil),             // 36: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 37: state.v1.BakeRollback
+	(*v1.BakeSettings)(nil),        // 38: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 39: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 40: state.v1.Leftovers
+	(*Histogram)(nil),              // 41: state.v1.Histogram
+	(*v1.FlagRule)(nil),            // 42: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 43: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 44: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 45: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 46: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 47: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 48: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 49: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 50: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
@@ -2581,32 +2612,34 @@ var file_state_v1_service_proto_depIdxs = []int32{
 	31, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
 	32, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
 	15, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	36, // 14: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 15: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	37, // 16: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	38, // 17: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	39, // 18: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	40, // 19: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	41, // 20: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	19, // 21: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	19, // 22: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	40, // 23: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	41, // 24: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	42, // 25: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	22, // 26: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	43, // 27: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	44, // 28: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	45, // 29: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	46, // 30: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	47, // 31: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	28, // 32: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	33, // 33: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	48, // 34: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	36, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	37, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	38, // 16: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 17: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	39, // 18: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	40, // 19: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	41, // 20: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	42, // 21: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	43, // 22: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	19, // 23: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	19, // 24: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	42, // 25: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	43, // 26: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	44, // 27: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	22, // 28: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	45, // 29: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	46, // 30: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	47, // 31: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	48, // 32: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	49, // 33: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	28, // 34: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	33, // 35: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	50, // 36: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2615,6 +2648,7 @@ func file_state_v1_service_proto_init() {
 		return
 	}
 	file_state_v1_delivery_proto_init()
+	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}

@@ -39,13 +39,15 @@ func (p *Program) Failover(req *Request, from string, leave bool) Result {
 // Revisit picks an untried endpoint of the variant that served an earlier request, which
 // served identifies. The Result has no Load if that variant is withdrawn, or is a canary without
 // a share. With fallback, such a canary and a variant that the weights no longer name but that
-// is not retired are allowed too. Residency and quarantine always apply.
+// is not retired are allowed too, as is a quarantined one while the hosts test its rollback.
+// Otherwise, residency and quarantine always apply.
 func (p *Program) Revisit(req *Request, fallback bool, served func(variant string) bool) Result {
 	v := p.view(req.Regions, req.IngressRegions)
 	res := Result{View: v, Endpoint: -1, Flag: -1, Kind: KindWeight, Reason: donav1.Reason_REASON_DEFAULT}
 	for i := range int32(len(p.variants)) {
 		name, role := p.variants[i].name, p.role(i)
-		allowed := !p.Withdrawn(name) || fallback && role == roleOther
+		isFallback := role == roleOther || p.variants[i].tested
+		allowed := !p.Withdrawn(name) || fallback && isFallback
 		if role == roleCanary && !fallback {
 			allowed = slices.ContainsFunc(v.shares, func(s share) bool { return s.variant == i })
 		}

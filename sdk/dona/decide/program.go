@@ -67,6 +67,7 @@ type detail struct {
 type variant struct {
 	name        string
 	quarantined bool
+	tested      bool // a RouteTest sends it requests
 	unselected  bool // no weight or flag selects it, but it may be a last resort
 }
 
@@ -118,6 +119,7 @@ func CompileForZone(s *donav1.ConfigSnapshot, loads *plan.Loads, zone string) (*
 	for _, name := range s.GetQuarantinedVariants() {
 		if i := c.variant(name); i >= 0 {
 			p.variants[i].quarantined = true
+			p.variants[i].tested = slices.ContainsFunc(s.GetRouteWatch().GetTests(), func(t *donav1.RouteTest) bool { return t.ReadVariant == name })
 		}
 	}
 	weights := s.GetWeights()

@@ -15,5 +15,5 @@ func (b *Batch) isAccepted(call *donav1.CallOutcome) bool {
 	if symptom == classify.None {
 		symptom = classify.Slow
 	}
-	return classify.Covers(b.accepted, symptom.String()+":"+classify.ExactPage(sample.GetRoute(), sample.GetQuery()))
+	return classify.CoversSample(b.accepted, symptom, sample)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/judge"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -33,10 +34,18 @@ func LoadComparison(tx store.ReadTx, service string, r *statev1.Rollout, wall ti
 		return nil, nil
 	}
 	recorder, err := loadRecorder(tx, service, r)
-	if err != nil {
-		return nil, err
+	if err != nil || recorder.Final != nil {
+		return recorder.Final, err
 	}
-	return recorder.Summary(wall), nil
+	outcomes, err := LoadOutcomes(tx, service)
+	summary, spec := recorder.Summary(wall), r.GetSpec()
+	if stored := outcomes.find(r.GetId(), spec.GetCanaryVariant()); stored != nil {
+		record := judge.Open(stored)
+		record.Accept(rollouts.Union(stored.Accepted, recorder.Accepted))
+		record.Summarize(summary, spec.GetCanaryVariant(), spec.GetStableVariant(), wall)
+		comparison.ExcuseMoves(summary, record.HasMoved)
+	}
+	return summary, err
 }
 
 // FinishComparison keeps only the summary of a rollout that has ended, without client hashes.
@@ -67,6 +76,7 @@ func (b *Batch) addToComparison(tx store.Tx, r Rollout, counts *statev1.StepCoun
 		one := comparison.Call{
 			Canary: canary != sample.GetPinned(), Pinned: sample.GetPinned(), Share: sample.GetBasisPoints(), Client: sample.GetClient(), Count: 1,
 			Sample: sample, Route: sample.GetRoute(), Code: call.GetCode(), Latency: time.Duration(call.GetLatencyUs()) * time.Microsecond,
+			Note: b.notes[sample],
 		}
 		cannotSample := sample == nil && !call.GetSampling()
 		if cannotSample && !call.GetLastResort() && ofStep(call, r.Record) {

@@ -12,10 +12,10 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// AddOpinions adds a proxy's second opinions to the rollout or the bake that asked for them.
+// AddOpinions adds a proxy's second opinions to the rollout that asked for them.
 func AddOpinions(tx store.Tx, report *donav1.RehearsalReport, wall time.Time) error {
-	if err := addFallbackOpinions(tx, report, wall); err != nil || len(report.Opinions) == 0 {
-		return err
+	if len(report.Opinions) == 0 {
+		return nil
 	}
 	r := &statev1.Rollout{}
 	if err := rollouts.LoadOptional(tx, rollouts.Key(report.Service), r); err != nil || !wantsOpinions(r, report) {

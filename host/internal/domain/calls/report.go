@@ -1,6 +1,6 @@
 // Package calls counts the calls that clients report: in a rolling window for each variant, for
-// the current step of a rollout, for its comparison, and for a standby trial or a bake. It stores and
-// loads the counts, and package verdict evaluates them.
+// the current step of a rollout, for its comparison, and by route and client. It stores and
+// loads the counts, and packages verdict and judge evaluate them.
 package calls
 
 import (
@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/judge"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -31,6 +32,7 @@ type Batch struct {
 
 	statuses Statuses
 	accepted []string // differences
+	notes    map[*donav1.CallSample]judge.Note
 }
 
 // Usable returns a copy of the batch without the calls that are beyond the limits.
@@ -55,27 +57,23 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 		b.statuses = StatusesOf(spec)
 	}
 	sampled := slices.ContainsFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample() != nil })
-	if sampled && !b.Abandoned {
-		if err := b.addToBake(tx); err != nil {
-			return err
-		}
-	}
-	if sampled && spec != nil {
-		var err error
-		if b.accepted, err = rollouts.AcceptedIn(tx, r.Record); err != nil {
-			return err
-		}
-	}
-	if promoted {
-		if err := b.addToTrial(tx, r.Record); err != nil {
-			return err
-		}
-	}
+	var counts *statev1.StepCounts
+	var err error
 	if r.Running {
-		counts, err := LoadCounts(tx, b.Service, r.Record)
-		if err == nil {
-			err = b.addToStep(tx, r.Record, counts)
-		}
+		counts, err = LoadCounts(tx, b.Service, r.Record)
+	}
+	if err == nil && sampled && spec != nil {
+		b.accepted, err = rollouts.AcceptedIn(tx, r.Record)
+	}
+	if err == nil && sampled && !b.Abandoned {
+		err = b.addSamples(tx, r, counts)
+	}
+	if err != nil {
+		return err
+	}
+	b.Calls = slices.DeleteFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample().GetUncounted() })
+	if r.Running {
+		err := b.addToStep(tx, r.Record, counts)
 		if err == nil && !b.Abandoned {
 			err = b.addToComparison(tx, r, counts)
 		}
@@ -106,5 +104,6 @@ func countOf(call *donav1.CallOutcome) uint64 { return uint64(max(call.GetCount(
 
 // Keys lists the records of a service that have no index, for its deletion.
 func Keys(service string) []string {
-	return []string{countsKey(service), OpenKey(service), trialKey(service), BakeKey(service)}
+	trial := "trial/" + service // of hosts up to 0.6.0
+	return []string{countsKey(service), OpenKey(service), trial, BakeKey(service), outcomesKey(service)}
 }

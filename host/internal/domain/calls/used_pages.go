@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/judge"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -22,8 +22,16 @@ const (
 	keptPages     = 48
 )
 
-func pageOf(call comparison.Call) *statev1.UsedPage {
-	return &statev1.UsedPage{Route: classify.Hash(call.Route), Query: call.Sample.GetQuery(), Write: call.IsWrite(), Anonymous: call.Sample.GetAnonymousRead()}
+func pageOf(o judge.Outcome) *statev1.UsedPage {
+	return &statev1.UsedPage{Route: classify.Hash(o.Sample.GetRoute()), Query: classify.SampleQuery(o.Sample), Write: o.IsWrite(), Anonymous: o.Sample.GetAnonymousRead()}
+}
+
+// withoutPage removes the pages that a success shows to work. Older callers and hosts have recorded
+// them without their handlers.
+func withoutPage(pages []*statev1.UsedPage, o judge.Outcome) []*statev1.UsedPage {
+	page, anyHandler := pageOf(o), pageOf(o)
+	anyHandler.Query = o.Sample.GetQuery()
+	return slices.DeleteFunc(pages, func(other *statev1.UsedPage) bool { return covers(page, other) || covers(anyHandler, other) })
 }
 
 // covers reports whether a success on one page shows that another works. What a monitor or a
@@ -39,13 +47,11 @@ func usesAt(p *statev1.UsedPage, now time.Time) float32 {
 }
 
 // noteUse records a successful call. It ignores static files, whose names belong to one version.
-func noteUse(used []*statev1.UsedPage, call comparison.Call, now time.Time) []*statev1.UsedPage {
-	extension := classify.StaticExtension(call.Route)
-	isStatic := extension != "" && extension != ".json" && !call.IsWrite()
-	if isStatic || classify.IsHidden(call.Route) {
+func noteUse(used []*statev1.UsedPage, o judge.Outcome, now time.Time) []*statev1.UsedPage {
+	if route := o.Sample.GetRoute(); classify.IsStatic(route) && !o.IsWrite() || classify.IsHidden(route) {
 		return used
 	}
-	page := pageOf(call)
+	page := pageOf(o)
 	if at := slices.IndexFunc(used, func(p *statev1.UsedPage) bool { return covers(p, page) && covers(page, p) }); at >= 0 {
 		page = used[at]
 	} else {

@@ -33,6 +33,9 @@ var (
 	eventTypes    = slices.Concat(defaultTypes, activityTypes)
 )
 
+// redrawn moves users between the variants without changing their shares.
+const redrawn rollout.Event = "redraw"
+
 // maxReason is in characters. Even fully escaped, a reason fits the 3,000 of a Slack section.
 const maxReason = 590
 
@@ -89,6 +92,8 @@ func rolloutEvent(t rollout.Transition) *event {
 		e.Type, e.Summary, e.Reason = typeStart, "started a rollout from "+e.Rollout.Stable+" to "+canary, ""
 	case t.Event == rollout.Stepped:
 		e.Type, e.Summary = typeStep, fmt.Sprintf("%s is now at %g%% (step %d of %d)", canary, t.NextPercent, e.Rollout.Step, t.Steps)
+	case t.Event == redrawn:
+		e.Type, e.Summary = typeStep, "users were assigned to "+canary+" and "+e.Rollout.Stable+" again"+at
 	case t.Event == rollout.Rollback:
 		e.Type, e.Summary = typeRollback, canary+" was rolled back to "+e.Rollout.Stable+at
 	case t.Event == rollout.WasAborted:

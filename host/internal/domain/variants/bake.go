@@ -32,7 +32,7 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout) error {
 		Variant: spec.CanaryVariant, Fallback: spec.StableVariant,
 		Accepted: r.Accepted, SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
 	}
-	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration}
+	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: r.Forced}
 	// With daily releases, one rarely used route would otherwise keep the same fallback for weeks.
 	mostlyUsed := 2*len(record.Evidence.GetUnused()) <= len(record.Evidence.GetUsual())
 	outdated := mostlyUsed && now-l.Bake.GetFallbackSinceMs() >= duration
@@ -52,13 +52,14 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout) error {
 
 // protects reports whether a variant is unproven, and has a fallback that can serve.
 func (l *lineup) protects(variant string) bool {
-	return l.Bake.GetSettings().GetVariant() == variant && l.Bake.GetUnproven() != "" && l.usableFallback() != ""
+	unproven := l.Bake.GetSettings().GetVariant() == variant && l.Bake.GetUnproven() != ""
+	return unproven && !l.Bake.Forced && l.usableFallback() != ""
 }
 
 // usableFallback returns the fallback of the running bake if it can serve, and otherwise "".
 func (l *lineup) usableFallback() string {
-	fallback := bakes.Settings(l.Bake).GetFallback()
-	if l.eligible[fallback] == 0 {
+	fallback := l.Bake.GetSettings().GetFallback()
+	if l.eligible[fallback] == 0 || bakes.Migrated(l.Bake) {
 		return ""
 	}
 	return fallback
@@ -145,8 +146,8 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 		protection = fallback + " gets no requests because of a migration, so a fault only raises an alarm"
 	case endpoints == 0:
 		protection = "its fallback " + fallback + " is not running, so a fault only raises an alarm"
-	case b.Turn != "":
-		protection = "its fallback " + fallback + " has the traffic while that route is tested"
+	case b.Forced:
+		protection += "; an operator promoted " + variant + ", so a fault only raises an alarm"
 	}
 	return &donav1.BakeStatus{Variant: variant, Fallback: fallback, Unproven: b.Unproven, DeadlineUnix: b.DeadlineMs / 1000, Summary: state + "; " + protection}, err
 }

@@ -46,14 +46,8 @@ func (m *Manager) editVariants(tx store.Tx, service string, edit func(history)) 
 	if err != nil {
 		return err
 	}
-	watched := slices.ContainsFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.FailingSuccessor != "" })
 	baked := h.Bake != nil
 	edit(history{h})
-	if watched {
-		if err := m.endOrphanedTrial(tx, service, history{h}); err != nil {
-			return err
-		}
-	}
 	return m.saveHistory(tx, service, history{h}, baked)
 }
 
@@ -163,6 +157,9 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 	err := m.editVariants(tx, spec.GetService(), func(h history) {
 		stable := h.keep(spec.GetStableVariant())
 		canary := h.choose(spec.GetCanaryVariant())
+		if outcome != noOutcome && comparison.Selected(spec) {
+			h.endTests(outcome == promoted)
+		}
 		stable.Outcome, stable.Served = promoted, served
 		canary.Outcome, canary.RolloutId = outcome, r.GetId()
 		minCapacity := *cmp.Or(spec.MinCapacityPercent, new(uint32(100)))
@@ -211,6 +208,10 @@ func (m *Manager) Block(tx store.Tx, service, variant, reason string) error {
 func (m *Manager) Serve(tx store.Tx, service string, variants []string) error {
 	return m.editVariants(tx, service, func(h history) {
 		h.serve(variants)
+		h.BakeRollback = nil
+		if h.Suspicions != nil {
+			h.endTests(false)
+		}
 		if h.Bake != nil {
 			h.Bake = nil
 			h.endStandbys()
@@ -233,7 +234,12 @@ func (m *Manager) HaveServed(tx store.ReadTx, service string, shares []*donav1.V
 // Expect records that the caller will release a variant itself, as a deployment does. The
 // variant is no longer retired or due to be, and does not start an automatic rollout.
 func (m *Manager) Expect(tx store.Tx, service, variant string) error {
-	return m.editVariants(tx, service, func(h history) { h.reset(variant) })
+	return m.editVariants(tx, service, func(h history) {
+		h.reset(variant)
+		if h.Suspicions != nil { // another build may start under the name of a standby
+			h.endTests(true)
+		}
+	})
 }
 
 // RetiredByAbort reports whether an abort, and no quarantine, keeps a variant from being released.

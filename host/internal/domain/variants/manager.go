@@ -55,12 +55,9 @@ type Rollouts interface {
 	Approve(tx store.Tx, actor, service, reason string) error
 	Lift(tx store.Tx, actor, service, variant, reason string) error
 	Accept(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) error
-	// UndoPromotion rolls back the newest rollout, and returns its new record. It does nothing
-	// if stable could not take all traffic.
-	UndoPromotion(tx store.Tx, service, reason string, durability store.Durability) (*statev1.Rollout, error)
 	// RollBackTo returns the traffic to an earlier variant because of a difference, and returns the
-	// record of that rollback.
-	RollBackTo(tx store.Tx, service, variant, reason, difference string) (*statev1.Rollout, error)
+	// record of that rollback. It does nothing if that variant could not take all traffic.
+	RollBackTo(tx store.Tx, service, variant string, plan Return, reason, difference string) (*statev1.Rollout, error)
 
 	CheckAccept(req *donav1.ControlRolloutRequest) error
 	StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error)

@@ -13,32 +13,30 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// WatchStandbys notes which successors are failing, and runs the bake or else the standby trial. It
-// returns the service's alarm, if any, and the rollout's new record after a rollback.
-func (m *Manager) WatchStandbys(tx store.Tx, service string, durability store.Durability) (alarm string, rolledBack *statev1.Rollout, err error) {
+// Watch notes which successors are failing, and acts on the routes that look worse on a new version.
+// It returns the service's alarms, and the rollout's new record after a rollback.
+func (m *Manager) Watch(tx store.Tx, service string, durability store.Durability) (alarms []string, rolledBack *statev1.Rollout, err error) {
 	l, err := m.loadLineup(tx, service)
 	if err != nil {
-		return "", nil, err
+		return nil, nil, err
 	}
-	wasFailing := l.bakingVariantFails()
 	for _, v := range l.Variants {
 		if v.Stage == retiring && (v.Outcome == promoted || v.StandbyMs > 0) {
 			err = m.watchSuccessors(tx, l, v)
 		}
 		if err != nil {
-			return "", nil, err
+			return nil, nil, err
 		}
 	}
-	alarm = l.alarm()
-	if l.Bake != nil {
-		routeAlarm, rolledBack, err := m.watchBake(tx, l, !wasFailing && l.bakingVariantFails(), durability)
-		return cmp.Or(alarm, routeAlarm), rolledBack, err
+	baked := l.Bake != nil
+	rolledBack, err = m.watchRoutes(tx, l, durability)
+	if err != nil || rolledBack != nil {
+		return nil, rolledBack, err
 	}
-	if err := m.Records.PutVariantHistory(tx, service, l.VariantHistory); err != nil {
-		return alarm, nil, err
+	if alarm := l.alarm(); alarm != "" {
+		alarms = append(alarms, alarm)
 	}
-	rolledBack, err = m.runTrial(tx, l, durability)
-	return alarm, rolledBack, err
+	return append(alarms, l.Suspicions.GetWarnings()...), nil, m.saveHistory(tx, service, l.history, baked)
 }
 
 // watchSuccessors records in a standby which variant fails in its place, if any.

@@ -59,7 +59,7 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	switch {
 	case a.Concern == comparison.Widespread && (waits || sameClients):
 		reason = gate.Detail
-	case inDoubt && waits && sameClients:
+	case inDoubt && waits && sameClients, a.Untestable && waits && sameClients:
 		reason = gate.Detail
 	case noProgress && waits, untried && waits:
 		reason = "all active clients were on the same variant"

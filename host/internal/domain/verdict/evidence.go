@@ -54,6 +54,24 @@ func (in *Input) likelyDifference(c Check) (Check, bool) {
 	return c.waitingFor("checking a possible difference: %s", c.Detail), extends && in.Comparison.Concern >= comparison.Likely
 }
 
+// suspectedRoute delays the promotion while a route keeps failing. The steps before the last do not
+// wait for one client, because a larger share shows whether others fail too.
+func (in *Input) suspectedRoute(c Check) (Check, bool) {
+	p, a := in.Plan, in.Comparison
+	limit := p.Duration(in.Step) + maxEarlyWait
+	switch {
+	case !a.Failing, a.Concern >= comparison.Likely: // the rate tests have their own limits
+		return c, false
+	case a.Corroborated && (in.gathersEvidence() || in.lastStep()):
+		limit = max(limit, p.evidenceWait())
+	case !in.lastStep():
+		return c, false
+	case in.waitsForEvidence() && !in.reliesOnBake():
+		limit = max(limit, p.evidenceWait())
+	}
+	return c.waitingFor("checking a possible difference: %s", c.Detail), in.Dwell < limit
+}
+
 func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	if !in.gathersEvidence() {
 		return c, false
@@ -109,6 +127,9 @@ func (in *Input) investigates() bool {
 	}
 	if p.Spec.GetEvidenceWaitSeconds() > 0 || a.Ordinary { // many good releases raise so weak a concern
 		limit = min(limit, p.evidenceWait()+maxEarlyWait)
+	}
+	if in.reliesOnBake() {
+		limit = min(limit, p.Duration(in.Step)+maxEarlyWait)
 	}
 	return in.Dwell < limit && in.waitsForEvidence() && in.evidenceGathered() < concernFactor
 }
@@ -200,6 +221,7 @@ func (in *Input) TimeToPromotion() time.Duration {
 	// traffic. The length of the evidence step also depends on whether stable returns.
 	dependsOnStable := in.Fleet.StableDown && in.Step <= evidenceStep
 	unknownWait := in.canaryUntried() || dependsOnStable
+	suspects = suspects || a.Failing
 	openEnded := suspects || waits && unknownWait
 	if !measuring || openEnded || in.hasSharedFault() {
 		return 0

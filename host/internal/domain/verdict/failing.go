@@ -19,6 +19,8 @@ const (
 	// No higher rate counts as usual, however long it has lasted.
 	maxUsualRate = 0.8
 
+	// TrialCalls is the fewest calls that show whether a variant works.
+	TrialCalls = 5
 	// latestCalls is how many calls show a level. Twice as many show a rate.
 	latestCalls = 10
 	// failingSeconds is how many seconds must contain a failure, so that one burst is ignored.

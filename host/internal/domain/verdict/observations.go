@@ -6,7 +6,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -67,6 +66,16 @@ func (o Observations) onWorkingRoutes(working []uint32) Observations {
 	})
 }
 
+// withoutScanners omits the clients that have requested only routes that never work. They cannot be
+// following a link of the canary.
+func (t Traffic) withoutScanners(o Observations) Observations {
+	visitors := map[uint32]bool{}
+	for _, call := range Observations(slices.Concat(t.CanaryCalls, t.StableCalls)).onWorkingRoutes(t.WorkingRoutes) {
+		visitors[call.Client] = true
+	}
+	return o.where(func(call *statev1.Observation) bool { return visitors[call.Client] })
+}
+
 // A probe measures one symptom in observations.
 type probe struct {
 	symptom  classify.Symptom
@@ -89,7 +98,7 @@ func newProbe(s classify.Symptom, usual *statev1.Histogram, accepted []string) (
 		p.median = max(tally.Latency(usual, 50), noticeable)
 		rate = tally.Rate{Total: tally.Total(usual.GetCounts())}
 		for i, n := range usual.GetCounts() {
-			if comparison.IsSlow(time.Duration(tally.BucketLow(i+1))*time.Microsecond, p.median) {
+			if classify.IsSlow(time.Duration(tally.BucketLow(i+1))*time.Microsecond, p.median) {
 				rate.Bad += n
 			}
 		}
@@ -111,7 +120,7 @@ func (p probe) withIndexPages(usual *statev1.Histogram) probe {
 func (p probe) affects(call *statev1.Observation) bool {
 	has := call.Symptom == StoredSymptom(p.symptom) || p.indexPages && call.Symptom == StoredIndexPage
 	if p.symptom == classify.Slow {
-		has = call.Symptom == 0 && comparison.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
+		has = call.Symptom == 0 && classify.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
 	}
 	counts := len(p.only) == 0 || call.Route == 0 || slices.Contains(p.only, call.Route)
 	return has && counts && !p.accepts(call)

@@ -94,7 +94,7 @@ func (in *Input) trafficReason() (reason string, unverified bool) {
 		return "promoted on health checks alone, because no_traffic is set", true
 	case pastEvidenceStep && !rehearsed && a.Compared+streams < p.Limit.minimum(): // an operator skipped that step
 		return "promoted with too little evidence: " + a.Coverage, true
-	case a.Concern != comparison.NoConcern:
+	case a.Concern != comparison.NoConcern, a.Suspected:
 		return fmt.Sprintf("%s: %s; not proven: %s", passed, a.Coverage, a.Detail), false
 	case a.Compared == 0 && streams > 0:
 		return fmt.Sprintf("%s: %s; %d streams stayed open", passed, a.Coverage, streams), false

@@ -53,6 +53,7 @@ var compareRules = []compareRule{
 	{"fails to open streams", (*Input).failsToOpenStreams},
 	{"worse with all traffic", (*Input).worseWithAllTraffic},
 	{"shared fault", (*Input).sharedFault},
+	{"suspected route", (*Input).suspectedRoute},
 	{"evidence step", (*Input).awaitEvidence},
 	{"likely difference", (*Input).likelyDifference},
 }

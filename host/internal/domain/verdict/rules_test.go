@@ -323,8 +323,18 @@ func TestCompareRules(t *testing.T) {
 			{"no traffic", "", compared(0, time.Minute), Missing, "no caller reports requests"},
 			{"no traffic is expected", "no_traffic:true", compared(0, time.Minute), Pass, ""},
 			{"a weak concern", "", concern(comparison.Possible, 2, time.Minute), Missing, "checking a possible difference"},
+			{"one user does not delay it", "", func(in *Input) { in.Comparison.Failing = true }, Pass, ""},
 			{"a weak concern expires", "", concern(comparison.Possible, 2, time.Hour), Pass, ""},
 			{"a likely difference does not", "", concern(comparison.Likely, 2, time.Hour), Missing, "likely, but not proven"},
+		},
+		"suspected route": {
+			{"several users keep failing", "", func(in *Input) {
+				in.Comparison.Failing, in.Comparison.Corroborated, in.Dwell = true, true, 5*time.Minute
+			}, Missing, "checking a possible difference"},
+			{"one user fails in the last step", "", func(in *Input) {
+				in.toLastStep()
+				in.Comparison.Failing = true
+			}, Missing, "checking a possible difference"},
 		},
 		"likely difference": {
 			{"an early step", "", concern(comparison.Likely, 0, time.Minute), Missing, "checking a possible difference"},

@@ -179,6 +179,9 @@ func (in *Input) findSharedFault() (fault, bool) {
 		if f.fixedByCanary() || !p.present(stable[max(0, len(stable)-endedCalls):]) || !p.exceeds(stable, p.usual+increase) {
 			continue
 		}
+		if !p.present(in.Traffic.withoutScanners(stable)) {
+			continue
+		}
 		working := in.Traffic.WorkingRoutes
 		if f.testable || p.widespread(stable.onWorkingRoutes(working), working) {
 			f.persists = full && p.throughout(stable)

@@ -3,7 +3,6 @@ package verdict
 import (
 	"cmp"
 	"fmt"
-	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -82,83 +81,4 @@ func (o Outcomes) recovered(limit float64) bool {
 		}
 	}
 	return r.Total > 0 && r.Value() <= limit*3/4
-}
-
-// A standby trial finds out whether a promoted variant is the cause of its failures. Callers send
-// a random share of their GET and HEAD requests to the standby, so an outage that both variants
-// share shows no difference.
-const (
-	// TrialCalls is the fewest calls that show whether a variant works.
-	TrialCalls = 5
-
-	trialMinTime   = 10 * time.Second
-	trialUsualTime = 30 * time.Minute
-	trialEvidence  = 7 // a count errs with a probability below e^-7, about 0.1%
-	// Counting starts again after this time and this many calls to the standby, so that a shared
-	// outage does not hide that only one variant has recovered from it.
-	trialRound      = time.Minute
-	trialRoundCalls = 50
-)
-
-// TrialResult is what a running standby trial calls for.
-type TrialResult int
-
-// The results.
-const (
-	ContinueTrial TrialResult = iota
-	RestartTrial              // discard the counts
-	EndTrial                  // the standby does no better
-	RollBack                  // the standby is clearly better
-)
-
-// EvaluateTrial decides about a running trial.
-func EvaluateTrial(t *statev1.StandbyTrial, now time.Time) TrialResult {
-	promoted, standby := t.GetPromoted(), t.GetStandby()
-	counted := now.Sub(units.FromMS(t.CountedSinceMs))
-	bothFail := standby.GetFailed()*promoted.GetTotal()*2 > promoted.GetFailed()*standby.GetTotal()
-	switch {
-	case counted < trialMinTime:
-		return ContinueTrial
-	case clearlyBetter(standby, promoted):
-		return RollBack
-	case clearlyBetter(promoted, standby), trialIsFutile(t, now):
-		return EndTrial
-	case counted > trialRound && standby.GetTotal() >= trialRoundCalls && bothFail:
-		return RestartTrial
-	}
-	return ContinueTrial
-}
-
-// trialIsFutile reports whether a trial has had enough time and calls, without a sign that the
-// standby is better. Time alone is not enough: a quiet site may not have tried the standby yet,
-// and a trial that was given up does not start again.
-func trialIsFutile(t *statev1.StandbyTrial, now time.Time) bool {
-	enoughTime := now.Sub(units.FromMS(t.StartedMs)) > trialUsualTime
-	enoughCalls := t.GetStandby().GetTotal() >= trialRoundCalls
-	return enoughTime && enoughCalls && !looksBetter(t.GetStandby(), t.GetPromoted(), 0)
-}
-
-// TrialFailures is the failure rate of one variant in a trial.
-func TrialFailures(c *statev1.StandbyTrial_Calls) tally.Rate {
-	return tally.Rate{Bad: c.GetFailed(), Total: c.GetTotal()}
-}
-
-// clearlyBetter reports whether a looks better than b, and chance does not explain it.
-func clearlyBetter(a, b *statev1.StandbyTrial_Calls) bool {
-	failed := tally.Rates{Canary: TrialFailures(b), Stable: TrialFailures(a)}
-	proven := min(a.GetTotal(), b.GetTotal()) >= TrialCalls && failed.EvidenceWorse() > trialEvidence
-	return proven && looksBetter(a, b, passZ)
-}
-
-// looksBetter reports whether a fails at most half as often as b. Responding with 404 or a
-// redirect instead, as old code does on a new route, is not better. z is the z-score with which
-// that must be ruled out; 0 compares the observed rates.
-func looksBetter(a, b *statev1.StandbyTrial_Calls, z float64) bool {
-	rate := TrialFailures(b).Value()
-	failsLess := rate > 0 && TrialFailures(a).Value() <= rate/2
-	unusual := tally.Rates{
-		Canary: tally.Rate{Bad: b.GetUnusual(), Total: b.GetTotal()},
-		Stable: tally.Rate{Bad: a.GetUnusual(), Total: a.GetTotal()},
-	}
-	return failsLess && unusual.Worse(rate/4, z)
 }

@@ -68,4 +68,6 @@ func failuresOf(c *donav1.Cohort) tally.Rate {
 
 // Explains reports whether the summary accounts for a result without a verdict. Otherwise the
 // plugin has a reason of its own, and the rollout holds.
-func (s Summary) Explains() bool { return s.Concern != comparison.NoConcern || s.Compared == 0 }
+func (s Summary) Explains() bool {
+	return s.Concern != comparison.NoConcern || s.Suspected || s.Compared == 0
+}

@@ -48,7 +48,7 @@ func Migrated(b *statev1.Bake) bool {
 
 // Settings returns what proxies require for second opinions, or nil if they must not get any.
 func Settings(b *statev1.Bake) *donav1.BakeSettings {
-	if Migrated(b) {
+	if Migrated(b) || b.GetForced() {
 		return nil
 	}
 	return b.GetSettings()
@@ -67,37 +67,22 @@ func Route(service string, stored *statev1.Weights, b *statev1.Bake) {
 	}
 	inRollout := stored.Weights[0].UnderAnalysis
 	if b != nil {
-		stored.Weights = withFallback(stored.Weights, b, inRollout)
+		stored.Weights = withFallback(stored.Weights, b)
 	}
 	if !inRollout { // the host learns the usual pages from samples
 		stored.Weights[0].VisitorKey = cmp.Or(b.GetRolloutId(), stored.RolloutId, service)
 	}
 }
 
-func withFallback(weights []*donav1.VariantWeight, b *statev1.Bake, inRollout bool) []*donav1.VariantWeight {
-	variant, fallback := b.GetSettings().GetVariant(), b.GetSettings().GetFallback()
+func withFallback(weights []*donav1.VariantWeight, b *statev1.Bake) []*donav1.VariantWeight {
+	fallback := b.GetSettings().GetFallback()
 	if !slices.ContainsFunc(weights, func(w *donav1.VariantWeight) bool { return w.Variant == fallback }) {
 		weights = append(weights, &donav1.VariantWeight{Variant: fallback, Standby: true})
 	}
-	serving := slices.IndexFunc(weights, func(w *donav1.VariantWeight) bool { return w.Variant == variant && w.Weight == 100 })
-	hasTurn := b.Turn != "" && serving >= 0 && !inRollout
-	if !hasTurn && !Migrated(b) {
-		return weights
-	}
 	for _, w := range weights {
-		if w.Variant == fallback || w.Variant == b.Replaced {
+		if Migrated(b) && (w.Variant == fallback || w.Variant == b.Replaced) {
 			w.Standby = false
 		}
 	}
-	if Migrated(b) {
-		return weights
-	}
-	for _, w := range weights {
-		if w.Variant == fallback {
-			w.Weight = 100
-		}
-	}
-	// As a standby, the variant would keep the requests of its open pages. Without an entry, it
-	// serves only their static files, and is a last resort.
-	return slices.Delete(weights, serving, serving+1)
+	return weights
 }

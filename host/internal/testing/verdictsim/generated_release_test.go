@@ -101,7 +101,7 @@ var routePattern = regexp.MustCompile(`(GET|POST) /[^\s,;]*`)
 // mayDescribeFault keeps a false alarm from counting as a detection. It is false before the fault
 // has occurred, and for a message that names only other routes.
 func (g *generatedSite) mayDescribeFault(message string) bool {
-	if !g.faultOccurred.Load() {
+	if !g.faultOccurred.Load() || strings.Contains(message, "a test is running") {
 		return false
 	}
 	broken := g.plan.fault.action

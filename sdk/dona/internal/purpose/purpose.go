@@ -10,7 +10,7 @@ const (
 	Compared                   // a rollout's traffic split did
 	Flagged                    // a flag did
 	Monitor                    // a metrics scrape or a health probe, which avoids the canary
-	Trial                      // a read that tests a standby
+	Trial                      // it tests the old version, after failures on the new one
 	Opinion                    // a copy for stable of a request that had a symptom on the canary
 	Search                     // a repetition on another of the visitor's variants
 	BlindSearch                // the same on any variant with weight, because the visitor's are unknown

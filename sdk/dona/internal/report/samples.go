@@ -13,7 +13,9 @@ const maxSamples = 512
 
 // Sample has the fields of donav1.CallSample.
 type Sample struct {
-	Route                   string
+	Route, Operation        string
+	Handler, Network        uint32
+	Standing                donav1.ClientStanding
 	Client, Visitor, Source uint32
 	Query, RedirectRoute    uint32
 	Redirect                donav1.RedirectKind
@@ -24,6 +26,7 @@ type Sample struct {
 	Pinned, Empty, ForeignAsset, Trial                  bool
 	Missing, GraphQLErrors, PageWithoutSticky, OpenPage bool
 	AnonymousRead, WorksOnStable, WorkedForClient       bool
+	Credentials, Test, Uncounted                        bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -35,10 +38,11 @@ type sampledCall struct {
 // Sampled is Outcome for a call with a sample. If the batch is full or in use, the call is
 // reported without the sample.
 func (r *Reporter) Sampled(p *decide.Program, endpoint int32, o Outcome, s Sample) {
-	if !r.addSample(sampledCall{Sample: s, callKey: callKey{
+	added := r.addSample(sampledCall{Sample: s, callKey: callKey{
 		program: p, endpoint: endpoint, success: o.Success, latency: round(uint64(microseconds(o.Latency))),
 		second: time.Now().Unix(), code: clean(o.Code, maxCode), route: o.Route,
-	}}) {
+	}})
+	if !added && !s.Uncounted {
 		r.Outcome(p, endpoint, o)
 	}
 }
@@ -66,5 +70,12 @@ func (s Sample) proto() *donav1.CallSample {
 		Missing: s.Missing, GraphqlErrors: s.GraphQLErrors, Visitor: s.Visitor, Source: s.Source, PageWithoutSticky: s.PageWithoutSticky,
 		OpenPage: s.OpenPage, Query: s.Query, Redirect: s.Redirect, RedirectRoute: s.RedirectRoute,
 		AnonymousRead: s.AnonymousRead, WorksOnStable: s.WorksOnStable, WorkedForClient: s.WorkedForClient,
+		Handler: s.Handler, Operation: s.Operation, Network: s.Network, Standing: s.Standing,
+		Credentials: s.Credentials, Test: s.Test, Uncounted: s.Uncounted,
 	}
+}
+
+// Symptom classifies a sampled call as the hosts do.
+func (s Sample) Symptom(code string, failed bool) classify.Symptom {
+	return classify.Call(&donav1.CallOutcome{Code: code, Sample: s.proto()}, failed)
 }

@@ -1,0 +1,164 @@
+package variants
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/judge"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	// Without a bake, a warning keeps a standby for this long after the latest failure, and for
+	// maxWarnedStandby after the promotion.
+	warningLifetime  = time.Hour
+	maxWarnedStandby = 24 * time.Hour
+	// keyChangeTime is how long callers may still hash their clients with the previous rollout's key.
+	keyChangeTime = 3 * time.Second
+)
+
+type phase int
+
+const (
+	inSteps phase = iota
+	inStandby
+	inBake
+	afterRollback // from a bake; the old version has the role of the new one
+)
+
+// A release is a variant whose routes are evaluated. The rule is the same in every phase. They differ
+// only in where traffic may go.
+type release struct {
+	calls.Release
+	phase    phase
+	accepted []string
+	// The variants that a test may send requests to. Without the first, there are only warnings.
+	reads, writes string
+	// onlyFailures means that the other symptoms may be deliberate, and cause only warnings.
+	onlyFailures bool
+	deadline     time.Time // until then, a warning keeps the earlier variants running
+}
+
+// wayBack is the variant that a rollback returns to. The direct predecessor suits the data best.
+func (r release) wayBack() string { return cmp.Or(r.writes, r.reads, r.Earlier[0]) }
+
+// mayAct reports whether a finding may cause a test or a rollback.
+func (r release) mayAct(f judge.Finding) bool {
+	allowed := !r.onlyFailures || f.Symptom == classify.Failure
+	reachable := r.writes != "" || !classify.IsWrite(f.Name)
+	return r.reads != "" && allowed && reachable
+}
+
+// releases lists what is being evaluated. A bake or its rollback can overlap with the next rollout.
+func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidence) (all []release, err error) {
+	if r, found := l.releaseAfterRollback(); found {
+		r.accepted, err = rollouts.AcceptedFor(tx, l.service, r.Variant)
+		all = append(all, r)
+	}
+	if l.Bake != nil {
+		all = append(all, l.bakingRelease(bake))
+	}
+	spec := l.rollout.GetSpec()
+	began := l.rollingOut() && l.rollout.GetFirstWeightsVersion() != 0
+	hasStandby := l.Bake == nil && l.promotionStands() && l.record(spec.GetStableVariant()).GetStage() == retiring
+	if comparison.Selected(spec) && (began || hasStandby) {
+		r, latestErr := m.latestRelease(tx, l)
+		all, err = append(all, r), cmp.Or(err, latestErr)
+	}
+	mayMove, moveErr := m.mayMoveTraffic(tx, l)
+	for i, r := range all {
+		if l.eligible[r.writes] == 0 {
+			r.writes = ""
+		}
+		if l.eligible[r.reads] == 0 {
+			r.reads = r.writes
+		}
+		if !mayMove && r.phase != inSteps || comparison.SelectedAsAdvisory(r.Spec) {
+			r.reads, r.writes = "", ""
+		}
+		all[i] = r
+	}
+	return all, cmp.Or(err, moveErr)
+}
+
+// latestRelease is the canary of the latest rollout, during its steps or its standby time.
+func (m *Manager) latestRelease(tx store.ReadTx, l *lineup) (release, error) {
+	stable := l.rollout.GetSpec().GetStableVariant()
+	accepted, err := rollouts.AcceptedIn(tx, l.rollout)
+	r := release{Release: calls.ReleaseOf(l.rollout), accepted: accepted}
+	migrated := slices.Contains(accepted, comparison.Migration)
+	if l.rollingOut() {
+		if l.rollout.GetDeferred() == 0 {
+			r.reads, r.writes = stable, stable
+		}
+		return r, err
+	}
+	r.phase, r.onlyFailures = inStandby, l.rollout.GetForced()
+	if l.weights.Proportional { // a rolling update is replacing the old version
+		return r, err
+	}
+	r.deadline = units.FromMS(l.rollout.GetEndedMs()).Add(maxWarnedStandby)
+	instances, instancesErr := m.Records.Instances(tx, l.service, stable)
+	if !migrated && !slices.ContainsFunc(instances, l.mayBeAnotherBuild) {
+		r.reads = stable // only the bake setting allows writes to a replaced version
+	}
+	return r, cmp.Or(err, instancesErr)
+}
+
+func (l *lineup) bakingRelease(e *statev1.BakeEvidence) release {
+	b, fallback := l.Bake, l.Bake.Settings.GetFallback()
+	r := release{
+		Release: calls.Release{ID: b.RolloutId, Variant: b.Settings.GetVariant(), Earlier: []string{fallback}, Spec: e.GetSpec()},
+		phase:   inBake, accepted: b.Settings.GetAccepted(), reads: fallback, deadline: units.FromMS(b.DeadlineMs),
+	}
+	if l.onStandby(b.Replaced) {
+		r.writes = b.Replaced
+		r.Earlier = slices.Compact([]string{b.Replaced, fallback})
+	}
+	if bakes.Migrated(b) || b.Forced {
+		r.reads, r.writes = "", ""
+	}
+	return r
+}
+
+// mayMoveTraffic reports whether the host may give traffic to a replaced variant by itself.
+func (m *Manager) mayMoveTraffic(tx store.ReadTx, l *lineup) (bool, error) {
+	if l.unconfirmed() || l.rollout.GetDeferred() != 0 {
+		return false, nil
+	}
+	if m.CheckIdle == nil {
+		return true, nil
+	}
+	err := m.CheckIdle(tx, l.service)
+	if refusal.Is(err, refusal.Precondition) { // a deployment is in progress
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// evaluate returns the findings to report for a release, the strongest first.
+func (l *lineup) evaluate(r release, stored *statev1.ReleaseOutcomes, wall time.Time) []judge.Finding {
+	q := judge.Question{Promoted: r.phase != inSteps, Ignored: verdict.PlanOf(r.Spec).LimitedSymptoms()}
+	if standby := l.record(r.Earlier[0]); standby.GetFailingSuccessor() == r.Variant && standby.FailingSymptom == "" {
+		// The failures exceed the user's own limit.
+		q.Ignored = slices.DeleteFunc(q.Ignored, func(symptom string) bool { return symptom == classify.Failure.String() })
+	}
+	if r.ID != l.rollout.GetId() {
+		q.SameClientsSince = units.FromMS(max(l.rollout.GetCreatedMs(), l.rollout.GetEndedMs())).Add(keyChangeTime)
+	}
+	return slices.DeleteFunc(judge.Open(stored).Evaluate(q), func(f judge.Finding) bool {
+		expired := (r.phase == inStandby || r.phase == afterRollback) && wall.Sub(f.Latest) > warningLifetime
+		lacksNewFeature := r.phase == afterRollback && f.Symptom != classify.Failure
+		return f.Redundant || expired || lacksNewFeature
+	})
+}

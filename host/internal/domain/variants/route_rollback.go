@@ -1,0 +1,103 @@
+package variants
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/judge"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// By the time of a bake, the old version may no longer suit the data, and only traffic shows that. So
+// the rejected version keeps running after a rollback, and the two change roles. If the old one proves
+// worse, the traffic returns, and nothing further is automatic.
+
+// rollBack takes the traffic from a promoted variant that has proved worse. It returns nil if the
+// other variant cannot serve.
+func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, f judge.Finding, durability store.Durability) (*statev1.Rollout, error) {
+	if durability != store.Hard {
+		return nil, rollouts.ErrNeedsDurable
+	}
+	to := r.wayBack()
+	when := map[phase]string{inStandby: "after its promotion, ", inBake: "after the promotion, ", afterRollback: "after the rollback, "}
+	control := r.reads
+	if classify.IsWrite(f.Name) {
+		control = r.writes
+	}
+	reason := text.Line(when[r.phase] + f.Describe(r.Variant, control))
+	var plan Return
+	var err error
+	if r.phase == afterRollback {
+		plan = Return{From: r.Variant, Supersede: l.rollingOut()}
+		err = m.Rollouts.Lift(tx, m.Actor, l.service, to, reason)
+	} else {
+		plan, err = m.PlanReturn(tx, l.service, to)
+	}
+	if err != nil {
+		return nil, err
+	}
+	rolledBack, err := m.Rollouts.RollBackTo(tx, l.service, to, plan, reason, f.Difference())
+	if err != nil || rolledBack == nil {
+		return nil, err
+	}
+	return rolledBack, m.editVariants(tx, l.service, func(h history) {
+		h.endTests(false)
+		// An automatic rollout that this has superseded may be the fix.
+		if spec := l.rollout.GetSpec(); plan.Supersede && spec.GetAuto() && !rollouts.PausedByOperator(l.rollout) {
+			h.queue(spec.GetCanaryVariant(), tx.Now())
+		}
+		switch r.phase {
+		case inBake:
+			standby := units.Seconds(*cmp.Or(r.Spec.StandbySeconds, new(uint32(DefaultStandbySeconds))))
+			h.BakeRollback = &statev1.BakeRollback{
+				RolloutId: rolledBack.GetId(), Restored: to, Rejected: r.Variant, Spec: r.Spec,
+				StandbyUntilMs: units.ToMS(tx.Now().Add(standby)), DeadlineMs: units.ToMS(tx.Now().Add(maxWarnedStandby)),
+			}
+		case afterRollback:
+			h.Bake = nil
+			h.BakeRollback.Alarm = fmt.Sprintf("%s was rolled back, but serves again because %s failed on %s; both versions have a fault, so release a fix", to, f.Subject(), r.Variant)
+		default:
+		}
+	})
+}
+
+// releaseAfterRollback returns the restored variant, while the rejected one could take over again.
+func (l *lineup) releaseAfterRollback() (_ release, found bool) {
+	b := l.BakeRollback
+	if b == nil || b.Alarm != "" || l.quarantined(b.Rejected) == nil {
+		return release{}, false
+	}
+	return release{
+		Release: calls.Release{ID: b.RolloutId + "/rollback", Variant: b.Restored, Earlier: []string{b.Rejected}, Spec: b.Spec},
+		phase:   afterRollback, reads: b.Rejected, writes: b.Rejected, deadline: units.FromMS(b.DeadlineMs),
+	}, true
+}
+
+// expireBakeRollback ends the evaluation of a rollback, or its alarm, when its time is up or another
+// variant serves.
+func (l *lineup) expireBakeRollback(now time.Time) {
+	b := l.BakeRollback
+	if b == nil || l.rollout.GetDeferred() != 0 {
+		return
+	}
+	serving, until := b.Restored, b.StandbyUntilMs
+	switch {
+	case b.Alarm != "":
+		serving, until = b.Rejected, b.DeadlineMs
+	case l.quarantined(b.Rejected) == nil:
+		until = 0
+	case slices.Contains(l.Suspicions.GetKept(), b.Rejected):
+		until = b.DeadlineMs
+	}
+	if l.stableVariant() != serving || units.ToMS(now) >= until {
+		l.BakeRollback = nil
+	}
+}

@@ -1,0 +1,188 @@
+package variants
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/internal/support/text"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/judge"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	maxTests    = 16
+	maxWarnings = 3 // for each release
+)
+
+// watchRoutes acts on the findings of package judge. It rolls back a promoted variant on a proof, and
+// otherwise puts the tests and warnings in l's history. During the steps, a proof reaches the rollout
+// through the gate's plugin instead, which a user may have replaced.
+func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durability) (*statev1.Rollout, error) {
+	l.expireBakeRollback(tx.Now())
+	bake, bakeErr := m.followBake(tx, l)
+	releases, releasesErr := m.releases(tx, l, bake.GetEvidence())
+	outcomes, err := calls.LoadOutcomes(tx, l.service)
+	if err := cmp.Or(bakeErr, releasesErr, err); err != nil {
+		return nil, err
+	}
+	next, wall := suspicions{&statev1.Suspicions{Watch: &donav1.RouteWatch{}}}, m.WallClock()
+	var retained []calls.Release
+	for _, r := range releases {
+		retained = append(retained, r.Release)
+		stored := outcomes.Of(r.Release, r.accepted)
+		findings := l.evaluate(r, stored, wall)
+		proven := slices.IndexFunc(findings, func(f judge.Finding) bool { return f.Level == judge.Proven && r.mayAct(f) })
+		if proven >= 0 && r.phase != inSteps {
+			rolledBack, err := m.rollBack(tx, l, r, findings[proven], durability)
+			if err != nil || rolledBack != nil {
+				return rolledBack, err
+			}
+		}
+		if r.phase == inBake {
+			noteUnproven(l.Bake, bake.Evidence, findings, tx.Now())
+			next.coverUntried(r, stored.WorkedRoutes)
+		}
+		next.warn(l.service, r, findings, tx.Now())
+		next.test(r, findings, wall)
+	}
+	if alarm := l.BakeRollback.GetAlarm(); alarm != "" {
+		next.Warnings = append(next.Warnings, alarm)
+	}
+	if err := m.auditTests(tx, l, next.Watch, durability); err != nil {
+		return nil, err
+	}
+	if proto.Size(next.Watch) == 0 {
+		next.Watch = nil
+	}
+	l.Suspicions = next.Suspicions
+	promoted := slices.ContainsFunc(releases, func(r release) bool { return r.phase != inSteps })
+	if !promoted && len(next.Warnings) == 0 && l.BakeRollback == nil {
+		l.Suspicions = nil
+	}
+	outcomes.Retain(retained, l.stableVariant())
+	return nil, outcomes.Save(tx, bake.Enabled)
+}
+
+// endTests ends the tests until the next tick, which also deletes the outcomes that are no longer required.
+func (h history) endTests(keepWarnings bool) {
+	next := &statev1.Suspicions{}
+	if keepWarnings {
+		next.Warnings, next.Kept = h.Suspicions.GetWarnings(), h.Suspicions.GetKept()
+	}
+	h.Suspicions = next
+}
+
+// Warnings returns the routes that look worse, for the status of a rollout whose variant they name.
+func (m *Manager) Warnings(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
+	if m.Records == nil {
+		return nil, nil
+	}
+	h, err := m.Records.VariantHistory(tx, service)
+	warnings := h.GetSuspicions().GetWarnings()
+	if err != nil || len(warnings) == 0 || r.GetId() == h.GetBake().GetRolloutId() {
+		return warnings, err
+	}
+	var latest statev1.Rollout
+	if err := rollouts.LoadOptional(tx, rollouts.Key(service), &latest); err != nil || latest.Id != r.GetId() {
+		return nil, err
+	}
+	return warnings, nil
+}
+
+type suspicions struct{ *statev1.Suspicions }
+
+// coverUntried lets proxies answer from the fallback, on the routes that have not worked yet.
+func (s suspicions) coverUntried(r release, worked []uint32) {
+	if r.reads != "" && len(worked) < judge.MaxWorkedRoutes {
+		s.Watch.CoversUntried, s.Watch.WorkedRoutes = true, worked
+	}
+}
+
+// warn adds the warnings about a release. Only their numbers change while they last, so that each
+// is notified once.
+func (s suspicions) warn(service string, r release, findings []judge.Finding, now time.Time) {
+	goBack := "dona rollout rollback " + service + " --to " + r.wayBack()
+	if r.phase == afterRollback {
+		goBack = "dona rollout lift " + service + " " + r.wayBack() // which rolls it out again
+	}
+	for _, f := range findings[:min(len(findings), maxWarnings)] {
+		// Once a rejected variant has stopped, there is no way back to it. So any failure keeps it.
+		keeps := f.Level >= judge.Suspected || r.phase == afterRollback
+		if keeps && now.Before(r.deadline) {
+			s.Kept = rollouts.Union(s.Kept, r.Earlier)
+		}
+		if f.Level < judge.Suspected {
+			break
+		}
+		quoted := "'" + strings.ReplaceAll(f.Difference(), "'", `'\''`) + "'"
+		s.Warnings = append(s.Warnings, text.Line(fmt.Sprintf(
+			"%s keeps failing on %s; see dona rollout status %s; it %s for %d of %d requests; users affected: %d; to go back, run: %s; "+
+				"to accept it, run: dona rollout accept %[3]s --variant %[2]s --difference %[9]s",
+			f.Subject(), r.Variant, service, classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, f.Clients, goBack, quoted)))
+		if f.IsPrivate() {
+			s.Watch.UnnamedRoutes = append(s.Watch.UnnamedRoutes, classify.RouteHash(f.Name))
+		}
+	}
+	slices.Sort(s.Watch.UnnamedRoutes)
+}
+
+// test adds the tests of a release, and a warning that notifies them.
+func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
+	before := len(s.Watch.Tests)
+	for _, f := range findings {
+		t := f.Test(wall, r.phase != inSteps)
+		if t == nil || !r.mayAct(f) || len(s.Watch.Tests) == maxTests {
+			continue
+		}
+		t.Variant, t.ReadVariant, t.WriteVariant = r.Variant, r.reads, r.writes
+		s.Watch.Tests = append(s.Watch.Tests, t)
+		if f.Symptom != classify.Failure {
+			continue
+		}
+		t.Statuses = limits.HTTPStatuses(r.Spec.GetFailureStatuses())
+		if f.OlderCallers && r.phase != inSteps && !classify.IsWrite(f.Name) {
+			s.TrialVariant = r.reads
+		}
+	}
+	// A new order would be a new snapshot.
+	slices.SortFunc(s.Watch.Tests[before:], func(a, b *donav1.RouteTest) int {
+		return cmp.Or(cmp.Compare(a.Route, b.Route), cmp.Compare(a.Query, b.Query), cmp.Compare(a.Symptom, b.Symptom))
+	})
+	if len(s.Watch.Tests) > before {
+		s.Warnings = append(s.Warnings, describeTest(s.Watch.Tests[before]))
+	}
+}
+
+func describeTest(t *donav1.RouteTest) string {
+	targets := slices.Compact([]string{t.ReadVariant, cmp.Or(t.WriteVariant, t.ReadVariant)})
+	return fmt.Sprintf("a test is running: after a suspected route fails on %s, that user's next attempt goes to %s", t.Variant, strings.Join(targets, " or "))
+}
+
+// auditTests records when a service's first test begins, and when its last one ends.
+func (m *Manager) auditTests(tx store.Tx, l *lineup, next *donav1.RouteWatch, durability store.Durability) error {
+	running := l.Suspicions.GetWatch().GetTests()
+	var detail map[string]string
+	switch {
+	case (len(running) == 0) == (len(next.Tests) == 0):
+		return nil
+	case durability != store.Hard:
+		return rollouts.ErrNeedsDurable
+	case len(running) == 0:
+		detail = map[string]string{"variant": next.Tests[0].ReadVariant, "percent": "100", "reason": describeTest(next.Tests[0])}
+	default:
+		detail = map[string]string{"variant": running[0].ReadVariant, "percent": "0", "reason": "the test ended without a proof"}
+	}
+	return m.Audit.Append(tx, l.service, audit.Entry{Kind: "variant.trial", Actor: m.Actor, Detail: detail})
+}

@@ -1,0 +1,123 @@
+package judge
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	// A test lasts for one to two testPeriods after the latest failure. It pauses for one after the
+	// old version has failed too.
+	testPeriod = 5 * time.Minute
+	// A part of a scope explains it if the part has this share of its failures.
+	explainedShare = 0.7
+)
+
+// Question has what an evaluation must know apart from the outcomes.
+type Question struct {
+	Promoted bool
+	Ignored  []string // symptoms that an explicit limit decides
+	// SameClientsSince is when the hashes of the clients last changed. Earlier outcomes prove nothing,
+	// because one client could count twice.
+	SameClientsSince time.Time
+}
+
+// Evaluate returns what looks worse on the new version, the strongest evidence first.
+func (r *Record) Evaluate(q Question) (findings []Finding) {
+	for _, l := range r.logs {
+		for _, latest := range l.Latest {
+			if f := r.examine(l, latest, q); f.Level != 0 {
+				findings = append(findings, f)
+			}
+		}
+	}
+	slices.SortStableFunc(findings, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(b.Failed, a.Failed))
+	})
+	locate(findings)
+	return findings
+}
+
+func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Finding {
+	f, at, s := newFinding(l, latest), l.scope(), classify.ParseSymptom(latest.Symptom)
+	scale := r.scaleOf(at, s)
+	if scale.usual > maxUsualRate || slices.Contains(q.Ignored, latest.Symptom) {
+		return f
+	}
+	h := historyOf(l, s, q.Promoted)
+	run := h.latestRun(scale)
+	if run.peak == 0 {
+		return f
+	}
+	current := h.from(run.start).controlled()
+	f.Counts, f.Clients = current.counts(), len(current.failuresByClient())
+	f.NeverWorked, f.OlderCallers = r.own.of(at).served() == 0, current.anyFailure(olderCaller)
+
+	witnesses := h.witnesses(current.worstClient(), q.SameClientsSince.Unix()).controlled()
+	theirRun := witnesses.latestRun(scale)
+	several := theirRun.peak > scale.failure() // which takes two failures
+	workedOnOld := r.usual.of(at).didBetter(s)
+	if !several && isRefusal(s) {
+		scale.limit += cautionScore
+	}
+	switch {
+	case !workedOnOld && (!several || !current.mayBreakNewPage()):
+	case !several && current.isClientsOwnFault():
+	case run.peak < scale.limit:
+		f.Level = Unsettled
+	case !several, !workedOnOld && s != classify.Failure:
+		f.Level = Suspected
+	default:
+		f.Level = Corroborated
+	}
+	// An old version without load is faster, so its responses cannot prove that a page is slow.
+	if f.Level != Corroborated || s == classify.Slow {
+		return f
+	}
+	f.testFrom = time.Unix(witnesses.oldFailsToo(), 0).Add(testPeriod)
+	f.TestUntil = f.Latest.Truncate(testPeriod).Add(2 * testPeriod)
+	immediate := f.NeverWorked && (s != classify.Failure || isApplicationError(f.Code))
+	if witnesses.oldFailsToo() == 0 && witnesses.proves(theirRun.start, immediate) {
+		f.Level = Proven
+	}
+	return f
+}
+
+// mayBreakNewPage reports whether the failures matter on a page that is not known to have worked:
+// they are server errors, or the site's users follow a link that leads nowhere.
+func (h history) mayBreakNewPage() bool {
+	return h.symptom == classify.Failure || h.symptom == classify.NotFound && h.anyFailure(returning)
+}
+
+// isClientsOwnFault explains the failures of a single client.
+func (h history) isClientsOwnFault() bool {
+	n := h.counts()
+	refusedStranger := isRefusal(h.symptom) && h.anyFailure(newcomer) && !h.anyFailure(returning)
+	return refusedStranger || n.OldFailed > n.OldWorked
+}
+
+// locate marks the findings that another one describes better. A fault is reported for the
+// narrowest scope that has most of its failures, and at the highest level that it has reached.
+func locate(findings []Finding) {
+	for i := range findings {
+		whole := &findings[i]
+		for j := range findings {
+			part := &findings[j]
+			explains := whole.covers(*part) && float64(part.Failed) >= explainedShare*float64(whole.Failed)
+			if explains && part.Level >= min(whole.Level, Corroborated) {
+				whole.Redundant = true
+				part.Level = max(part.Level, whole.Level)
+			}
+		}
+	}
+	for i, part := range findings {
+		findings[i].Redundant = part.Redundant || slices.ContainsFunc(findings, func(whole Finding) bool {
+			return !whole.Redundant && whole.covers(part) && whole.Level >= part.Level
+		})
+	}
+	slices.SortStableFunc(findings, func(a, b Finding) int { return cmp.Compare(b.Level, a.Level) })
+}

@@ -1,0 +1,101 @@
+package judge
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// Level is the strength of the evidence against a scope.
+type Level int
+
+// The levels. Each includes those before it.
+const (
+	Unsettled    Level = iota + 1 // it has failed lately, so a bake keeps its fallback
+	Suspected                     // it looks worse than it was, which causes a warning
+	Corroborated                  // for several clients, or for the site's only user, so it may be tested
+	Proven                        // the old version is better, which causes a rollback
+)
+
+// Finding is a symptom of a page, a route or the service.
+type Finding struct {
+	Level   Level
+	Symptom classify.Symptom
+	Name    string // of the page or route; empty for the service
+	Code    string // of the latest failure
+	Latest  time.Time
+
+	Counts       // since the failures began
+	Clients      int
+	NeverWorked  bool // on the new version
+	OlderCallers bool // callers up to 0.6.0 have reported some of the failures
+	Redundant    bool // another finding describes the same failures
+	TestUntil    time.Time
+
+	at        scope
+	operation string
+	redirect  donav1.RedirectKind
+	testFrom  time.Time
+}
+
+func newFinding(l *log, latest *statev1.LatestFailure) Finding {
+	f := Finding{
+		Symptom: classify.ParseSymptom(latest.Symptom), Name: l.name(), Code: latest.Code, Latest: time.Unix(latest.ReceivedUnix, 0),
+		at: l.scope(), operation: l.Operation, redirect: latest.Redirect,
+	}
+	if f.Symptom == classify.RedirectLoop && f.redirect == classify.ToLocalhost { // see symptomOf
+		f.Symptom = classify.Redirect
+	}
+	return f
+}
+
+func (f Finding) covers(part Finding) bool {
+	return f.Symptom == part.Symptom && f.at.contains(part.at)
+}
+
+// Difference is the name under which the finding can be accepted.
+func (f Finding) Difference() string { return strings.TrimSuffix(f.Symptom.String()+":"+f.Name, ":") }
+
+// Subject names what is affected.
+func (f Finding) Subject() string {
+	if f.operation != "" {
+		return f.Name + " (" + f.operation + ")"
+	}
+	return cmp.Or(f.Name, "the service")
+}
+
+// IsPrivate reports whether a hash stands for the path.
+func (f Finding) IsPrivate() bool { return strings.Contains(f.Name, " /#") }
+
+// Test returns the test that callers should run now, without its variants, or nil.
+func (f Finding) Test(now time.Time, promoted bool) *donav1.RouteTest {
+	if f.Redundant || now.Before(f.testFrom) || !now.Before(f.TestUntil) {
+		return nil
+	}
+	return &donav1.RouteTest{
+		Route: f.at.route, Query: f.at.query, Symptom: f.Symptom.String(),
+		UntilUnix: f.TestUntil.Unix(), OnlyReturning: promoted && isRefusal(f.Symptom),
+	}
+}
+
+// Describe returns a sentence such as "POST /notes/* failed (500) for 9 of 9 requests on v2, and 0
+// of 5 on v1; users affected: 3".
+func (f Finding) Describe(newName, oldName string) string {
+	text := fmt.Sprintf("%s %s for %d of %d requests on %s", f.Subject(), classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, newName)
+	if n := f.OldFailed + f.OldWorked; n > 0 {
+		text += fmt.Sprintf(", and %d of %d on %s", f.OldFailed, n, oldName)
+	}
+	text += fmt.Sprintf("; users affected: %d", f.Clients)
+	if f.redirect == classify.ToLocalhost {
+		text += "; the redirect leads to localhost"
+	}
+	if strings.Contains(f.Name, "#") && f.operation == "" {
+		text += "; the hash stands for a query or a rarely used path, which your access log shows just before " + f.Latest.UTC().Format(time.TimeOnly) + " UTC"
+	}
+	return text
+}

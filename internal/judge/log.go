@@ -1,0 +1,250 @@
+package judge
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+const (
+	maxEntries = 256
+	entryLen   = 19
+
+	// A log admits only the first outcomes of each second, whatever they are. So it spans about a
+	// minute on the busiest site, and one client cannot fill it.
+	newPerSecond    = 3
+	oldPerSecond    = 2
+	clientPerSecond = 2
+
+	// closingSuccesses in a row close a log.
+	closingSuccesses = 60
+)
+
+// An entry is an outcome in a log. Successes of clients that have not failed share an entry.
+type entry struct {
+	second  uint32 // when the request began, in Unix time
+	person  uint32 // 0 in a shared entry
+	network uint32 // a hash of the client's address; 0 = unknown
+	page    uint32 // the key of its scope; 0 in a shared entry of the new version
+	count   uint8
+	symptom classify.Symptom
+	flags   uint8
+}
+
+// The flags of an entry.
+const (
+	onOld        = 1 << iota
+	fromTest     // the client was sent to the old version because it had failed
+	returning    // the client used the site before the release
+	onlyUser     // and no other client did
+	newcomer     // the client is known to be new
+	withoutUnit  // each request of such a caller is a client of its own
+	inconclusive // a healthy version can fail like this where the old one works
+	olderCaller  // the caller runs no tests
+)
+
+func (e entry) is(flag uint8) bool { return e.flags&flag != 0 }
+
+// failed reports whether the entry has any symptom on the new version.
+func (e entry) failed() bool { return !e.is(onOld) && e.symptom != classify.None }
+
+func (e entry) failedWith(s classify.Symptom) bool { return !e.is(onOld) && e.symptom == s }
+
+// worked reports whether the entry is evidence against a symptom. Another error is no evidence.
+func (e entry) worked(s classify.Symptom) bool { return e.symptom >= classify.Slow && e.symptom != s }
+
+// A log has the outcomes of one scope on both versions, from its first symptom on the new one. They
+// are in the order in which the requests began, so a late report does not look like a later failure.
+type log struct {
+	*statev1.OutcomeLog
+	decoded []entry // nil until it is required
+}
+
+func (l *log) scope() scope { return scope{l.Route, l.Query, l.Anonymous} }
+
+func (l *log) entries() []entry {
+	if l.decoded != nil {
+		return l.decoded
+	}
+	word := binary.BigEndian.Uint32
+	l.decoded = make([]entry, 0, len(l.Entries)/entryLen+1)
+	for b := l.Entries; len(b) >= entryLen; b = b[entryLen:] {
+		symptom := min(classify.Symptom(b[17]), classify.None)
+		l.decoded = append(l.decoded, entry{word(b), word(b[4:]), word(b[8:]), word(b[12:]), b[16], symptom, b[18]})
+	}
+	return l.decoded
+}
+
+func (l *log) encode() *statev1.OutcomeLog {
+	if l.decoded == nil {
+		return l.OutcomeLog
+	}
+	l.Entries = make([]byte, 0, len(l.decoded)*entryLen)
+	for _, e := range l.decoded {
+		for _, word := range [...]uint32{e.second, e.person, e.network, e.page} {
+			l.Entries = binary.BigEndian.AppendUint32(l.Entries, word)
+		}
+		l.Entries = append(l.Entries, e.count, byte(e.symptom), e.flags)
+	}
+	return l.OutcomeLog
+}
+
+// admits applies the limits of the Unix second in which an outcome ended. The new version, the old
+// one and tests are limited separately.
+func (l *log) admits(e entry, second int64) bool {
+	if l.Second != second {
+		l.Second, l.Admitted = second, nil
+	}
+	kind := uint64(e.flags & (onOld | fromTest))
+	key := kind<<32 | uint64(e.person)
+	free, freeForClient := newPerSecond, clientPerSecond
+	if e.is(onOld) {
+		free = oldPerSecond
+	}
+	for _, other := range l.Admitted {
+		if other>>32 == kind {
+			free--
+		}
+		if other == key {
+			freeForClient--
+		}
+	}
+	if min(free, freeForClient) <= 0 {
+		return false
+	}
+	l.Admitted = append(l.Admitted, key)
+	return true
+}
+
+func (l *log) add(e entry) {
+	entries := l.entries()
+	at := len(entries)
+	for at > 0 && entries[at-1].second > e.second {
+		at--
+	}
+	pageFailed, clientFailed := precedingFailures(entries[:at], e)
+	switch {
+	case e.symptom != classify.None, clientFailed, e.is(fromTest):
+	case !e.is(onOld):
+		e = entry{second: e.second, count: 1, symptom: classify.None}
+	case pageFailed:
+		e = entry{second: e.second, count: 1, symptom: classify.None, page: e.page, flags: onOld}
+	default:
+		return
+	}
+	if e.person == 0 && share(entries[:at], e) {
+		return
+	}
+	l.decoded = slices.Insert(entries, at, e)
+	if len(l.decoded) > maxEntries {
+		l.evict(e.person)
+	}
+}
+
+// precedingFailures reports whether an entry's page has failed on the new version, and whether its
+// client's latest request for it there has.
+func precedingFailures(earlier []entry, e entry) (pageFailed, clientFailed bool) {
+	for _, other := range earlier {
+		if other.page != e.page || other.is(onOld) {
+			continue
+		}
+		pageFailed = pageFailed || other.failed()
+		if other.person == e.person {
+			clientFailed = other.failed()
+		}
+	}
+	return pageFailed, clientFailed
+}
+
+// share counts a success in a matching entry since the latest failure, if there is one.
+func share(earlier []entry, e entry) bool {
+	for i := len(earlier) - 1; i >= 0 && !earlier[i].failed(); i-- {
+		other := &earlier[i]
+		matches := other.person == 0 && other.page == e.page && other.flags == e.flags
+		if matches && other.count < math.MaxUint8 {
+			other.count++
+			return true
+		}
+	}
+	return false
+}
+
+// evict drops the oldest entry, or that of a client that has most of the log.
+func (l *log) evict(person uint32) {
+	oldest, own := 0, 0
+	for i, e := range slices.Backward(l.decoded) {
+		if e.person == person {
+			oldest = i
+			own++
+		}
+	}
+	if person == 0 || own <= maxEntries*3/4 {
+		oldest = 0
+	}
+	l.decoded = slices.Delete(l.decoded, oldest, oldest+1)
+}
+
+// settled reports whether the log can be closed.
+func (l *log) settled() bool {
+	successes := 0
+	for _, e := range slices.Backward(l.entries()) {
+		if e.failed() {
+			return successes >= closingSuccesses
+		}
+		if !e.is(onOld) {
+			successes += int(e.count)
+		}
+	}
+	return true
+}
+
+// repeats reports whether an entry's client has failed alike before, and at most one other has.
+func (l *log) repeats(e entry) (repeated bool) {
+	var second uint32
+	for _, other := range l.entries() {
+		switch {
+		case !other.failedWith(e.symptom):
+		case other.person == e.person:
+			repeated = true
+		case second == 0:
+			second = other.person
+		case other.person != second:
+			return false
+		}
+	}
+	return repeated
+}
+
+// noteFailure keeps the details of the latest outcome with each symptom.
+func (l *log) noteFailure(o Outcome) {
+	l.Latest = slices.DeleteFunc(l.Latest, func(f *statev1.LatestFailure) bool { return f.Symptom == o.Symptom.String() })
+	l.Latest = append(l.Latest, &statev1.LatestFailure{
+		Symptom: o.Symptom.String(), Code: o.Code, Redirect: o.Sample.GetRedirect(), ReceivedUnix: o.Received.Unix(),
+	})
+}
+
+// noteUser stores the route's name once enough clients have used it, because a path that few know
+// may be private.
+func (l *log) noteUser(o Outcome, person uint32, required int) {
+	if l.Route == 0 || len(l.Users) >= required {
+		return
+	}
+	if !slices.Contains(l.Users, person) {
+		l.Users = append(l.Users, person)
+	}
+	route := o.Sample.GetRoute()
+	method, public := classify.Method(route), len(l.Users) >= required
+	l.Name = classify.PrivateRoute(method, l.Route)
+	if public || route == method+" /" {
+		l.Name = route
+	}
+	if public && l.Query != 0 {
+		l.Operation = classify.OperationName(o.Sample.GetOperation())
+	}
+}
+
+// name is empty for the whole service.
+func (l *log) name() string { return classify.Page(l.Name, l.Query) }

@@ -1,0 +1,98 @@
+package judge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// recentTime is how long after its latest failure a suspicion delays a promotion.
+const recentTime = time.Minute
+
+// Summarize adds the routes that are suspected, have only failed or are untested to a rollout's comparison.
+func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time.Time) {
+	for _, f := range r.Evaluate(Question{Ignored: c.Accepted}) {
+		if f.Level < Suspected || f.Redundant {
+			continue
+		}
+		c.SuspectedRoutes = append(c.SuspectedRoutes, &donav1.SuspectedRoute{
+			Route: f.Name, Symptom: f.Symptom.String(), Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
+			Corroborated: f.Level >= Corroborated && !now.Before(f.testFrom), Proven: f.Level == Proven,
+			Recent: now.Sub(f.Latest) < recentTime, OlderCallers: f.OlderCallers,
+		})
+	}
+	for _, l := range r.logs {
+		for _, latest := range l.Latest {
+			if f := r.onlyFailed(l, latest); f != nil && !slices.Contains(c.Accepted, f.Symptom) {
+				c.FailedRoutes = append(c.FailedRoutes, f)
+			}
+		}
+	}
+	c.FailedRoutes = c.FailedRoutes[:min(len(c.FailedRoutes), 2*maxLogs)]
+	c.UntestedRoutes = r.untestedRoutes()
+}
+
+// untestedRoutes counts the routes that have worked on the old version, and had no request on the new one.
+func (r *Record) untestedRoutes() uint32 {
+	untested := map[uint32]bool{}
+	for i := range r.usual.len() {
+		usual := r.usual.at(i)
+		if usual.has(flagRoute) && usual.served() > 0 && !r.own.tried(scope{route: usual.key()}) {
+			untested[min(usual.key(), ^usual.key())] = true // the same for its anonymous reads
+		}
+	}
+	return uint32(len(untested))
+}
+
+// onlyFailed describes a route or page that has worked on the old version, and never on the new one.
+// It returns nil for any other.
+func (r *Record) onlyFailed(l *log, latest *statev1.LatestFailure) *donav1.FailedRoute {
+	s := classify.ParseSymptom(latest.Symptom)
+	usual, own := r.usual.of(l.scope()), r.own.of(l.scope())
+	h := history{s, l.entries()}
+	first := slices.IndexFunc(h.entries, func(e entry) bool { return e.failedWith(s) })
+	switch {
+	case l.Route == 0, s > classify.Redirect, first < 0:
+		return nil
+	case own.served() > 0, !usual.didBetter(s), h.counts().Worked > 0:
+		return nil
+	}
+	f := newFinding(l, latest)
+	route := &donav1.FailedRoute{
+		Route: f.Name, Symptom: f.Symptom.String(), Code: f.Code, Redirect: f.redirect, Failures: uint32(own.count(s)),
+		StableSuccesses: uint32(usual.served()), StableFailures: uint32(usual.count(s)),
+		Interleaved: h.experiment().alternations > 0, StableFailing: h.oldFailsToo() != 0,
+		FirstUnixMs: 1000 * int64(h.entries[first].second), LastUnixMs: f.Latest.UnixMilli(),
+		ColdFailures: uint32(h.where(func(e entry) bool { return e.is(inconclusive) }).counts().Failed),
+	}
+	h.countClients(route)
+	return route
+}
+
+// countClients applies the limits that FailedRoute documents.
+func (h history) countClients(route *donav1.FailedRoute) {
+	const maxClients, failuresPerSuccess = 8, 3
+	byClient, knewOld := map[uint32]Counts{}, map[uint32]bool{}
+	for _, e := range h.entries {
+		n := byClient[e.person]
+		n.add(h, e)
+		byClient[e.person] = n
+		knewOld[e.person] = knewOld[e.person] || e.is(returning)
+	}
+	for client, n := range byClient {
+		switch {
+		case n.Failed == 0:
+			continue
+		case n.OldFailed > n.OldWorked:
+			route.SharedFailures += uint32(n.Failed)
+			continue
+		case n.OldWorked > 0, knewOld[client]:
+			route.RegressedClients = min(route.RegressedClients+1, maxClients)
+			route.RegressedFailures += uint32(min(n.Failed, failuresPerSuccess*max(1, n.OldWorked)))
+		}
+		route.Clients = min(route.Clients+1, maxClients)
+	}
+}

@@ -1,0 +1,157 @@
+// Package routetest selects the requests that a caller sends to the old version, while the hosts test
+// a route. It moves only the next attempt of a client that has just failed. A test ends without the
+// hosts too: when its time is up, or when the old version fails as well.
+package routetest
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	// retryTime is how long after a failure a client's next attempt is moved. A test also pauses for
+	// that long after stopFailures in a row on the old version.
+	retryTime    = 5 * time.Minute
+	stopFailures = 2
+
+	maxFailures       = 256
+	maxClientFailures = 8
+	maxTests          = 64
+)
+
+// Page is a route with the hash of its query and handler.
+type Page struct {
+	Route string
+	Query uint32
+}
+
+// Failure is a response with a symptom.
+type Failure struct {
+	Client    uint32
+	Variant   string
+	Page      Page
+	Referrer  Page // the page that made the request; zero if there is none
+	Symptom   classify.Symptom
+	Status    uint32
+	Returning bool
+	Retried   bool // the old version has had its attempt
+	At        time.Time
+}
+
+// Failures has the latest failures of one service. It is safe for concurrent use, and its zero value is empty.
+type Failures struct {
+	mu     sync.Mutex
+	latest []Failure // oldest first
+	onOld  map[testKey]oldFailures
+	logged []uint32
+}
+
+type testKey struct {
+	variant, symptom string
+	route, query     uint32
+}
+
+func keyOf(t *donav1.RouteTest) testKey { return testKey{t.Variant, t.Symptom, t.Route, t.Query} }
+
+type oldFailures struct {
+	count  int // in a row
+	latest time.Time
+}
+
+// Note replaces a client's failure on a page, or forgets it if there is no symptom.
+func (f *Failures) Note(outcome Failure) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	own := 0
+	for i := len(f.latest) - 1; i >= 0; i-- {
+		other := &f.latest[i]
+		if other.Client != outcome.Client || other.Variant != outcome.Variant {
+			continue
+		}
+		own++
+		if other.Page == outcome.Page || own >= maxClientFailures {
+			f.latest = slices.Delete(f.latest, i, i+1)
+		}
+	}
+	if outcome.Symptom != classify.None {
+		f.latest = append(f.latest[max(0, len(f.latest)+1-maxFailures):], outcome)
+	}
+}
+
+// NoteResult records how the old version did in a test.
+func (f *Failures) NoteResult(t *donav1.RouteTest, failed bool, now time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !failed {
+		delete(f.onOld, keyOf(t))
+		return
+	}
+	if f.onOld == nil || len(f.onOld) >= maxTests {
+		f.onOld = map[testKey]oldFailures{}
+	}
+	f.onOld[keyOf(t)] = oldFailures{count: f.onOld[keyOf(t)].count + 1, latest: now}
+}
+
+// TestOf returns the running test that applies to a failure, or nil.
+func (f *Failures) TestOf(tests []*donav1.RouteTest, failure Failure) *donav1.RouteTest {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.testOf(tests, failure, failure.At)
+}
+
+func (f *Failures) testOf(tests []*donav1.RouteTest, failure Failure, now time.Time) *donav1.RouteTest {
+	for _, t := range tests {
+		old := f.onOld[keyOf(t)]
+		switch {
+		case now.Unix() >= t.UntilUnix:
+		case old.count >= stopFailures && now.Sub(old.latest) < retryTime:
+		case t.Variant != failure.Variant, t.OnlyReturning && !failure.Returning:
+		case t.Route != 0 && t.Route != classify.Hash(failure.Page.Route):
+		case t.Query != 0 && t.Query != max(failure.Page.Query, classify.NoQuery):
+		case t.Symptom == failure.Symptom.String(), slices.Contains(t.Statuses, failure.Status):
+			return t
+		}
+	}
+	return nil
+}
+
+// Take returns the test that moves a request, or nil. A failure moves one retry. Before that, it moves
+// one reload of the page that made the request, because the fault may be in its form or script.
+func (f *Failures) Take(tests []*donav1.RouteTest, client uint32, variant string, page Page, now time.Time) (t *donav1.RouteTest, isRetry bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := range f.latest {
+		failure := &f.latest[i]
+		switch {
+		case failure.Client != client, failure.Variant != variant:
+			continue
+		case failure.Retried, now.Sub(failure.At) > retryTime:
+			continue
+		case failure.Page != page && failure.Referrer != page:
+			continue
+		}
+		if t := f.testOf(tests, *failure, now); t != nil {
+			failure.Retried, failure.Referrer = failure.Page == page, Page{}
+			return t, failure.Retried
+		}
+	}
+	return nil, false
+}
+
+// NewlyNamed returns the failed routes that have one of the hashes, unless the previous call had it too.
+func (f *Failures) NewlyNamed(hashes []uint32) (routes []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, hash := range hashes {
+		at := slices.IndexFunc(f.latest, func(failure Failure) bool { return classify.Hash(failure.Page.Route) == hash })
+		if at >= 0 && !slices.Contains(f.logged, hash) {
+			routes = append(routes, f.latest[at].Page.Route)
+		}
+	}
+	f.logged = hashes
+	return slices.Compact(routes)
+}
