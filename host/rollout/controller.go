@@ -414,7 +414,6 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 			return nil, err
 		}
 		next.Accepted = accepted
-		next.Forced = s.evidence.Op == PromoteAll
 	}
 	if err := c.recordDifferences(tx, next, d); err != nil {
 		return nil, err
@@ -447,6 +446,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	}
 	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
 		end := variants.Ending{WasDeferred: s.state.deferred != 0, FailureLimit: s.state.Plan.rules().FailureLimit(s.counts, len(next.Accepted) > 0)}
+		end.Forced = s.evidence.Op == PromoteAll
 		if err := c.variants.TrackRollout(tx, next, end); err != nil {
 			return nil, err
 		}

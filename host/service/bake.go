@@ -22,7 +22,7 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 	var history statev1.VariantHistory
 	_, templateErr := loadDerived(tx, templateKey(service), &template)
 	_, err = loadDerived(tx, variantsKey(service), &history)
-	if history.Bake != nil || bakes.Seconds(&template, &history) > 0 {
+	if history.Bake != nil || history.BakeRollback != nil || bakes.Seconds(&template, &history) > 0 {
 		bakes.Route(service, weights, history.Bake)
 	}
 	for _, w := range weights.Weights {

@@ -101,3 +101,9 @@ func IsLocal(u *url.URL) bool {
 	ip := net.ParseIP(u.Hostname())
 	return strings.EqualFold(u.Hostname(), "localhost") || ip.IsLoopback() || ip.IsUnspecified()
 }
+
+// SubmitsForm reports whether a redirect is the usual response to a write: it leads to an ordinary
+// page, or to another site such as a payment provider.
+func SubmitsForm(route string, kind donav1.RedirectKind) bool {
+	return IsWrite(route) && (kind == WithinSite || kind == ToOtherSite)
+}

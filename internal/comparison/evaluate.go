@@ -25,6 +25,7 @@ type Assessment struct {
 	// These describe Comparison.suspected_routes.
 	Suspected    bool `json:"suspected,omitempty"`
 	Failing      bool `json:"failing,omitempty"`      // one has failed in the last minute
+	FailsAgain   bool `json:"fails_again,omitempty"`  // or is expected to fail again
 	Corroborated bool `json:"corroborated,omitempty"` // for several clients, and not on stable
 	Untestable   bool `json:"untestable,omitempty"`   // so only a new draw can bring them to stable
 
@@ -115,7 +116,9 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Ordinary = mayBlock(f.symptom) && find(c.GetAll().GetCanary(), f.symptom).GetVisitors() == 1
 	}
 	for _, route := range c.GetSuspectedRoutes() {
-		corroborated := route.GetRecent() && route.GetCorroborated()
+		keepsComing := route.GetRecent() || route.GetRecurring()
+		corroborated := keepsComing && route.GetCorroborated()
+		a.FailsAgain = a.FailsAgain || keepsComing
 		a.Suspected = true
 		a.Failing = a.Failing || route.GetRecent()
 		a.Corroborated = a.Corroborated || corroborated

@@ -14,11 +14,15 @@ type history struct {
 
 // historyOf applies the rules about clients to a log.
 func historyOf(l *log, s classify.Symptom, promoted bool) history {
-	h := history{s, l.entries()}.where(func(e entry) bool {
-		// Every fix looks like a refusal. A promoted version may refuse anybody who is new to the site.
-		mayBeFix := promoted && isRefusal(s) && !e.is(returning)
-		return !e.failedWith(s) || !mayBeFix
-	})
+	// Every fix looks like a refusal. A promoted version may refuse anybody who is new to the site, and
+	// refusing a client whose past is unknown proves nothing.
+	mayBeFix := func(e entry) bool { return promoted && isRefusal(s) && e.failedWith(s) }
+	h := history{s, l.entries()}.where(func(e entry) bool { return !mayBeFix(e) || !e.is(newcomer) })
+	for i, e := range h.entries {
+		if mayBeFix(e) && !e.is(returning) {
+			h.entries[i].flags |= inconclusive
+		}
+	}
 	h.mergeNewcomers()
 	return h
 }
@@ -34,20 +38,21 @@ func (h history) without(client uint32) history {
 	return h.where(func(e entry) bool { return e.person != client })
 }
 
-// mergeNewcomers makes one client of the new clients at an address, because anybody can collect
-// cookies. If a returning client has failed there, they may all be that client.
+// mergeNewcomers makes one client of the new clients at an address, because anybody can collect or
+// omit cookies. If a returning client has failed there, they may all be that client.
 func (h history) mergeNewcomers() {
 	failures := h.failuresByClient()
+	byAddress := func(e entry) bool { return e.is(newcomer) || e.person == e.network }
 	owners := map[uint32]uint32{} // by address
 	for _, e := range h.entries {
-		candidate := e.failedWith(h.symptom) && !e.is(newcomer)
+		candidate := e.failedWith(h.symptom) && !byAddress(e)
 		if candidate && failures[e.person] > failures[owners[e.network]] {
 			owners[e.network] = e.person
 		}
 	}
 	aliases := map[uint32]uint32{}
 	for _, e := range h.entries {
-		if !e.is(newcomer) || e.network == 0 || !e.failedWith(h.symptom) {
+		if !byAddress(e) || e.network == 0 || !e.failedWith(h.symptom) {
 			continue
 		}
 		if owners[e.network] == 0 {

@@ -30,16 +30,14 @@ type Question struct {
 func (r *Record) Evaluate(q Question) (findings []Finding) {
 	for _, l := range r.logs {
 		for _, latest := range l.Latest {
-			if f := r.examine(l, latest, q); f.Level != 0 {
-				findings = append(findings, f)
-			}
+			findings = append(findings, r.examine(l, latest, q))
 		}
 	}
 	slices.SortStableFunc(findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(b.Failed, a.Failed))
 	})
 	locate(findings)
-	return findings
+	return slices.DeleteFunc(findings, func(f Finding) bool { return f.Level == 0 })
 }
 
 func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Finding {
@@ -55,7 +53,9 @@ func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Find
 	}
 	current := h.from(run.start).controlled()
 	f.Counts, f.Clients = current.counts(), len(current.failuresByClient())
+	f.byPage = current.failuresByPage()
 	f.NeverWorked, f.OlderCallers = r.own.of(at).served() == 0, current.anyFailure(olderCaller)
+	f.overdue = h.from(run.start).overdue(f.NeverWorked)
 
 	witnesses := h.witnesses(current.worstClient(), q.SameClientsSince.Unix()).controlled()
 	theirRun := witnesses.latestRun(scale)
@@ -93,24 +93,30 @@ func (h history) mayBreakNewPage() bool {
 	return h.symptom == classify.Failure || h.symptom == classify.NotFound && h.anyFailure(returning)
 }
 
-// isClientsOwnFault explains the failures of a single client.
+// isClientsOwnFault explains the failures of a single client: it fails on the old version too, or it is
+// a stranger whom the site refuses or throttles.
 func (h history) isClientsOwnFault() bool {
 	n := h.counts()
-	refusedStranger := isRefusal(h.symptom) && h.anyFailure(newcomer) && !h.anyFailure(returning)
-	return refusedStranger || n.OldFailed > n.OldWorked
+	stranger := h.anyFailure(newcomer) && !h.anyFailure(returning)
+	turnedAway := isRefusal(h.symptom) || n.Worked > 0
+	return stranger && turnedAway || n.OldFailed > n.OldWorked
 }
 
 // locate marks the findings that another one describes better. A fault is reported for the
-// narrowest scope that has most of its failures, and at the highest level that it has reached.
+// narrowest scope that has most of its failures, and at the highest level that it has reached. If that
+// scope is no finding, such as a page that a stranger has made up, the wider one is none either.
 func locate(findings []Finding) {
 	for i := range findings {
 		whole := &findings[i]
 		for j := range findings {
 			part := &findings[j]
-			explains := whole.covers(*part) && float64(part.Failed) >= explainedShare*float64(whole.Failed)
-			if explains && part.Level >= min(whole.Level, Corroborated) {
-				whole.Redundant = true
-				part.Level = max(part.Level, whole.Level)
+			excuses := part.Level == 0 && whole.Level < Corroborated
+			if part.Level < min(whole.Level, Corroborated) && !excuses || !part.explains(whole) {
+				continue
+			}
+			whole.Redundant = true
+			if whole.Level > part.Level && !excuses {
+				part.Level, part.Counts = whole.Level, whole.Counts
 			}
 		}
 	}
@@ -120,4 +126,26 @@ func locate(findings []Finding) {
 		})
 	}
 	slices.SortStableFunc(findings, func(a, b Finding) int { return cmp.Compare(b.Level, a.Level) })
+}
+
+// explains reports whether a finding has most of the failures of a wider one.
+func (f Finding) explains(whole *Finding) bool {
+	if !whole.covers(f) {
+		return false
+	}
+	explained := 0
+	for page := range f.byPage {
+		explained += whole.byPage[page]
+	}
+	return float64(explained) >= explainedShare*float64(whole.Failed)
+}
+
+func (h history) failuresByPage() map[uint32]int {
+	byPage := map[uint32]int{}
+	for _, e := range h.entries {
+		if e.failedWith(h.symptom) {
+			byPage[e.page]++
+		}
+	}
+	return byPage
 }

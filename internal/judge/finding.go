@@ -41,6 +41,8 @@ type Finding struct {
 	operation string
 	redirect  donav1.RedirectKind
 	testFrom  time.Time
+	byPage    map[uint32]int // the failures
+	overdue   time.Time      // until then, another one is expected
 }
 
 func newFinding(l *log, latest *statev1.LatestFailure) Finding {
@@ -66,7 +68,13 @@ func (f Finding) Subject() string {
 	if f.operation != "" {
 		return f.Name + " (" + f.operation + ")"
 	}
-	return cmp.Or(f.Name, "the service")
+	return cmp.Or(strings.TrimSuffix(f.Name, classify.ExactPage("", 0)), "the service")
+}
+
+// HasReads reports whether the finding includes GET or HEAD requests.
+func (f Finding) HasReads() bool {
+	method := classify.Method(f.Name)
+	return f.Name == "" || method == "GET" || method == "HEAD"
 }
 
 // IsPrivate reports whether a hash stands for the path.
@@ -94,7 +102,7 @@ func (f Finding) Describe(newName, oldName string) string {
 	if f.redirect == classify.ToLocalhost {
 		text += "; the redirect leads to localhost"
 	}
-	if strings.Contains(f.Name, "#") && f.operation == "" {
+	if strings.Contains(f.Subject(), "#") && f.operation == "" {
 		text += "; the hash stands for a query or a rarely used path, which your access log shows just before " + f.Latest.UTC().Format(time.TimeOnly) + " UTC"
 	}
 	return text

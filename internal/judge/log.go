@@ -18,6 +18,7 @@ const (
 	newPerSecond    = 3
 	oldPerSecond    = 2
 	clientPerSecond = 2
+	maxAdmitted     = 48 // several seconds, because callers report at different times
 
 	// closingSuccesses in a row close a log.
 	closingSuccesses = 60
@@ -95,10 +96,7 @@ func (l *log) encode() *statev1.OutcomeLog {
 // admits applies the limits of the Unix second in which an outcome ended. The new version, the old
 // one and tests are limited separately.
 func (l *log) admits(e entry, second int64) bool {
-	if l.Second != second {
-		l.Second, l.Admitted = second, nil
-	}
-	kind := uint64(e.flags & (onOld | fromTest))
+	kind := uint64(uint16(second))<<8 | uint64(e.flags&(onOld|fromTest))
 	key := kind<<32 | uint64(e.person)
 	free, freeForClient := newPerSecond, clientPerSecond
 	if e.is(onOld) {
@@ -115,7 +113,7 @@ func (l *log) admits(e entry, second int64) bool {
 	if min(free, freeForClient) <= 0 {
 		return false
 	}
-	l.Admitted = append(l.Admitted, key)
+	l.Admitted = append(l.Admitted[max(0, len(l.Admitted)+1-maxAdmitted):], key)
 	return true
 }
 
@@ -159,13 +157,16 @@ func precedingFailures(earlier []entry, e entry) (pageFailed, clientFailed bool)
 	return pageFailed, clientFailed
 }
 
-// share counts a success in a matching entry since the latest failure, if there is one.
+// share merges a success with a matching entry since the latest failure, if there is one. The result
+// has the later time and position.
 func share(earlier []entry, e entry) bool {
 	for i := len(earlier) - 1; i >= 0 && !earlier[i].failed(); i-- {
 		other := &earlier[i]
 		matches := other.person == 0 && other.page == e.page && other.flags == e.flags
 		if matches && other.count < math.MaxUint8 {
-			other.count++
+			e.count += other.count
+			copy(earlier[i:], earlier[i+1:])
+			earlier[len(earlier)-1] = e
 			return true
 		}
 	}
@@ -218,30 +219,34 @@ func (l *log) repeats(e entry) (repeated bool) {
 	return repeated
 }
 
-// noteFailure keeps the details of the latest outcome with each symptom.
+// noteFailure keeps the details of the latest outcome with each symptom, the newest last.
 func (l *log) noteFailure(o Outcome) {
-	l.Latest = slices.DeleteFunc(l.Latest, func(f *statev1.LatestFailure) bool { return f.Symptom == o.Symptom.String() })
-	l.Latest = append(l.Latest, &statev1.LatestFailure{
-		Symptom: o.Symptom.String(), Code: o.Code, Redirect: o.Sample.GetRedirect(), ReceivedUnix: o.Received.Unix(),
-	})
+	latest := &statev1.LatestFailure{Symptom: o.Symptom.String()}
+	if at := slices.IndexFunc(l.Latest, func(f *statev1.LatestFailure) bool { return f.Symptom == latest.Symptom }); at >= 0 {
+		latest = l.Latest[at]
+		l.Latest = slices.Delete(l.Latest, at, at+1)
+	}
+	latest.Code, latest.Redirect, latest.ReceivedUnix = o.Code, o.Sample.GetRedirect(), o.Received.Unix()
+	l.Latest = append(l.Latest, latest)
 }
 
 // noteUser stores the route's name once enough clients have used it, because a path that few know
 // may be private.
 func (l *log) noteUser(o Outcome, person uint32, required int) {
-	if l.Route == 0 || len(l.Users) >= required {
+	if l.Route == 0 || l.Public {
 		return
 	}
 	if !slices.Contains(l.Users, person) {
 		l.Users = append(l.Users, person)
 	}
 	route := o.Sample.GetRoute()
-	method, public := classify.Method(route), len(l.Users) >= required
+	method := classify.Method(route)
+	l.Public = len(l.Users) >= required || o.Sample.GetSharedRoute()
 	l.Name = classify.PrivateRoute(method, l.Route)
-	if public || route == method+" /" {
+	if l.Public || route == method+" /" {
 		l.Name = route
 	}
-	if public && l.Query != 0 {
+	if l.Public && l.Query != 0 {
 		l.Operation = classify.OperationName(o.Sample.GetOperation())
 	}
 }

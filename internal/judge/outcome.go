@@ -28,6 +28,8 @@ type Outcome struct {
 	Ended    time.Time // by the caller's clock, in whole seconds
 	Received time.Time // by the host's clock
 	Sample   *donav1.CallSample
+
+	WorkedBefore bool // the page did, on an earlier version
 }
 
 // Served reports whether the outcome shows that its page works.
@@ -39,12 +41,8 @@ func (o Outcome) Served() bool {
 // IsWrite reports whether the request's method changes data.
 func (o Outcome) IsWrite() bool { return classify.IsWrite(o.Sample.GetRoute()) }
 
-// submitsForm reports whether a write was redirected to an ordinary page, or to another site such
-// as a payment provider.
 func (o Outcome) submitsForm() bool {
-	kind := o.Sample.GetRedirect()
-	leadsOn := kind == classify.WithinSite || kind == classify.ToOtherSite
-	return o.Symptom == classify.Redirect && leadsOn && o.IsWrite()
+	return o.Symptom == classify.Redirect && classify.SubmitsForm(o.Sample.GetRoute(), o.Sample.GetRedirect())
 }
 
 // meaningless reports whether the outcome says nothing about the version that served it.

@@ -2,6 +2,7 @@ package judge
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -56,7 +57,7 @@ func (r *Record) Flush() {
 func Learn(usual *[]byte, o Outcome) {
 	if t := (*table)(usual); !o.meaningless() {
 		o.Symptom = symptomOf(o, t.of(o.page()))
-		t.add(o)
+		t.addUsual(o)
 	}
 }
 
@@ -112,7 +113,8 @@ func (r *Record) Add(o Outcome) (note Note) {
 	r.count(o)
 	accepted := classify.CoversSample(r.stored.Accepted, min(reported, classify.Slow), o.Sample)
 	warmingUp := o.Symptom == classify.Slow && r.isCold(o)
-	expected := note.Moved || warmingUp || r.usual.of(page).usually(o.Symptom)
+	usual := r.usual.of(page).usually(o)
+	expected := note.Moved || warmingUp || usual
 	if accepted || expected {
 		o.Symptom = classify.None
 	}
@@ -127,7 +129,7 @@ func (r *Record) Add(o Outcome) (note Note) {
 	if r.own.of(page.wholeRoute()).has(flagHasQueries) {
 		r.addToLog(page, o, e)
 	}
-	if !isRefusal(o.Symptom) || e.is(fromTest) || r.usual.of(page).didBetter(o.Symptom) {
+	if !isRefusal(reported) || e.is(fromTest) || r.usual.of(page).didBetter(reported) {
 		r.addToLog(scope{}, o, e)
 	}
 	return note
@@ -142,12 +144,12 @@ func (r *Record) isCold(o Outcome) bool {
 func (r *Record) count(o Outcome) {
 	if o.Old {
 		if !o.Sample.GetTest() {
-			r.usual.add(o)
+			r.usual.addUsual(o)
 		}
 		return
 	}
 	r.own.add(o)
-	if o.Sample.GetWorksOnStable() && o.Symptom < classify.Redirect {
+	if o.WorkedBefore && o.Symptom < classify.Redirect {
 		r.usual.update(o, func(usual row) { usual[colFlags] |= flagWorkedBefore })
 	}
 	isPage := !o.IsWrite() && !classify.IsStatic(o.Sample.GetRoute())
@@ -188,26 +190,30 @@ func (r *Record) entryOf(o Outcome) entry {
 
 // standingOf returns the flags that describe an outcome's client.
 func (r *Record) standingOf(o Outcome, e entry) uint8 {
-	stored, visitor := r.stored, o.Sample.GetVisitor()
-	// The old version may serve a new visitor, whose cookie then looks like a returning one.
-	if e.failed() && slices.Contains(stored.Newcomers, visitor) {
-		return newcomer
+	stored, visitor, standing := r.stored, o.Sample.GetVisitor(), o.Sample.GetStanding()
+	// Once the old version has served a new visitor, its cookie looks like that of a returning one.
+	wasNew := e.failed() && slices.Contains(stored.Newcomers, visitor)
+	isNew := standing == donav1.ClientStanding_CLIENT_STANDING_NEW
+	unfamiliar := o.Sample.GetSource() != 0 || isNew && e.failed()
+	if visitor != 0 && unfamiliar && !wasNew {
+		stored.Newcomers = append(stored.Newcomers[max(0, len(stored.Newcomers)+1-maxNewcomers):], visitor)
 	}
-	switch o.Sample.GetStanding() {
-	case donav1.ClientStanding_CLIENT_STANDING_ONLY:
+	switch {
+	case e.is(olderCaller):
+		return r.guessStanding(o, e)
+	case standing == donav1.ClientStanding_CLIENT_STANDING_ONLY:
 		return returning | onlyUser
-	case donav1.ClientStanding_CLIENT_STANDING_RETURNING:
-		return returning
-	case donav1.ClientStanding_CLIENT_STANDING_UNKNOWN:
-		return 0
-	case donav1.ClientStanding_CLIENT_STANDING_NEW:
-		gotCookie := o.Old && o.Sample.GetSource() != 0
-		if visitor != 0 && (gotCookie || e.failed()) {
-			stored.Newcomers = append(stored.Newcomers[max(0, len(stored.Newcomers)+1-maxNewcomers):], visitor)
-		}
+	case isNew, wasNew:
 		return newcomer
-	default: // callers up to 0.6.0 do not report it
+	case standing == donav1.ClientStanding_CLIENT_STANDING_RETURNING:
+		return returning
 	}
+	return 0
+}
+
+// guessStanding is for the callers up to 0.6.0, which do not report it.
+func (r *Record) guessStanding(o Outcome, e entry) uint8 {
+	stored := r.stored
 	if o.Old && !o.Sample.GetTrial() {
 		stored.OldClients = addToSet(stored.OldClients, e.person, 2)
 	}
@@ -243,6 +249,9 @@ func (r *Record) addToLog(s scope, o Outcome, e entry) {
 	}
 	l.noteUser(o, e.person, required)
 	l.add(e)
+	if s == (scope{}) && !o.Old && !e.failed() {
+		r.forgetEndedOutage(l)
+	}
 	if e.failed() {
 		l.noteFailure(o)
 	} else if l.settled() {
@@ -260,48 +269,28 @@ func (r *Record) openLog(s scope) *log {
 	return l
 }
 
-// importance is the number of failures since the latest success, and far more for a scope that has
-// worked on the old version.
-func (r *Record) importance(l *log) (n int) {
+// importance is the Unix time of a log's latest failure. It is higher for each failure since the latest
+// success, and far higher for a scope that has worked on the old version.
+func (r *Record) importance(l *log) int64 {
+	const perFailure, maxFailures = 600, 6
+	if l.Route == 0 || len(l.Latest) == 0 {
+		return math.MaxInt64
+	}
+	var failures int64
 	for _, e := range l.entries() {
 		if e.failed() {
-			n++
+			failures++
 		} else if !e.is(onOld) {
-			n = 0
+			failures = 0
 		}
 	}
+	importance := l.Latest[len(l.Latest)-1].ReceivedUnix + perFailure*min(failures, maxFailures)
 	if r.usual.of(l.scope()).didBetter(classify.Failure) {
-		n += maxEntries
+		importance += int64(keepTime.Seconds())
 	}
-	return n
+	return importance
 }
 
 func (r *Record) closeLog(l *log) {
 	r.logs = slices.DeleteFunc(r.logs, func(other *log) bool { return other == l })
-}
-
-// Accept replaces the list of deliberate differences, and forgets the failures that it covers. It
-// reports whether the list has changed.
-func (r *Record) Accept(differences []string) bool {
-	if slices.Equal(differences, r.stored.Accepted) {
-		return false
-	}
-	r.stored.Accepted = differences
-	covered := map[entry]bool{}
-	for _, l := range r.logs {
-		for _, latest := range l.Latest {
-			f := newFinding(l, latest)
-			if !classify.Covers(differences, f.Difference()) {
-				continue
-			}
-			for _, e := range l.entries() {
-				covered[entry{page: e.page, symptom: classify.ParseSymptom(latest.Symptom)}] = true
-			}
-		}
-	}
-	for _, l := range r.logs {
-		l.decoded = slices.DeleteFunc(l.entries(), func(e entry) bool { return covered[entry{page: e.page, symptom: e.symptom}] })
-	}
-	r.logs = slices.DeleteFunc(r.logs, (*log).settled)
-	return true
 }

@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -9,19 +10,48 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// recentTime is how long after its latest failure a suspicion delays a promotion.
-const recentTime = time.Minute
+const (
+	recentTime = time.Minute
+	// The next failure is overdue after overdueGaps times the longest gap between two.
+	overdueGaps = 3
+	// A scope is in regular use on the old version after regularUses there, and for regularTime after the latest.
+	regularUses = 3
+	regularTime = 5 * time.Minute
+)
+
+// overdue returns the time until which another failure is expected. A scope that has never worked on
+// the new version may also lack failures because all of its users are on the old one.
+func (h history) overdue(neverWorked bool) time.Time {
+	var failed, gap, used uint32
+	for _, e := range h.entries {
+		switch {
+		case e.failedWith(h.symptom):
+			gap = max(gap, e.second-cmp.Or(failed, e.second))
+			failed = e.second
+		case e.is(onOld):
+			used = e.second
+		}
+	}
+	until := int64(failed) + overdueGaps*int64(gap)
+	ordinary := h.where(func(e entry) bool { return !e.is(fromTest) })
+	if neverWorked && ordinary.counts().OldWorked >= regularUses {
+		until = max(until, int64(used)+int64(regularTime.Seconds()))
+	}
+	return time.Unix(until, 0)
+}
 
 // Summarize adds the routes that are suspected, have only failed or are untested to a rollout's comparison.
 func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time.Time) {
 	for _, f := range r.Evaluate(Question{Ignored: c.Accepted}) {
-		if f.Level < Suspected || f.Redundant {
+		onlyFailed := f.NeverWorked && (f.Failed > 1 || !isRefusal(f.Symptom)) // worth a wait, even before a warning
+		if f.Level < Suspected && !onlyFailed || f.Redundant {
 			continue
 		}
 		c.SuspectedRoutes = append(c.SuspectedRoutes, &donav1.SuspectedRoute{
 			Route: f.Name, Symptom: f.Symptom.String(), Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
 			Corroborated: f.Level >= Corroborated && !now.Before(f.testFrom), Proven: f.Level == Proven,
 			Recent: now.Sub(f.Latest) < recentTime, OlderCallers: f.OlderCallers,
+			Recurring: f.OldFailed <= f.OldWorked && now.Before(f.overdue),
 		})
 	}
 	for _, l := range r.logs {

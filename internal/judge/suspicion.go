@@ -10,8 +10,9 @@ import (
 // between a broken scope and one that fails as often as it did on the old version.
 const (
 	// The usual rate is taken to be at least minUsualRate. Above maxUsualRate, the scope was already broken.
-	minUsualRate = 0.02
-	maxUsualRate = 0.8
+	minUsualRate      = 0.02
+	maxUsualRate      = 0.8
+	maxBackgroundRate = 0.1
 	// A broken scope fails this share of the requests that used to work.
 	brokenShare        = 0.5
 	brokenServiceShare = 0.2 // for the server errors of the whole service
@@ -49,6 +50,9 @@ func (r *Record) scaleOf(at scope, s classify.Symptom) scale {
 	}
 	if at == (scope{}) && s == classify.Failure {
 		share = brokenServiceShare
+	}
+	if s == classify.Failure { // a page may have had too few requests to show the service's usual errors
+		usual = max(usual, min(r.usual.of(scope{}).rate(s), maxBackgroundRate))
 	}
 	usual = max(usual, minUsualRate)
 	return scale{usual: usual, broken: usual + share*(1-usual), limit: limit}

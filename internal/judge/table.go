@@ -19,7 +19,8 @@ const (
 	colFlags   = 8
 	colLatency = 9  // an estimate of the median, on a logarithmic scale; 0 = unknown
 	colHalved  = 10 // how often the counters were halved
-	colCounts  = 11 // a counter for each symptom, and for normal responses
+	colFailing = 11 // a hash of the client that had the latest response, if that was an error
+	colCounts  = 12 // a counter for each symptom, and for normal responses
 
 	rowLen  = colCounts + int(classify.None) + 1
 	maxRows = 768
@@ -99,7 +100,7 @@ func (t *table) evictQuarter() {
 // update applies a change to the rows of an outcome's route and page.
 func (t *table) update(o Outcome, change func(row)) {
 	page, rank := o.page(), uint32(o.Received.Unix())
-	if !page.anonymous && (o.Served() || o.Sample.GetWorksOnStable()) {
+	if !page.anonymous && (o.Served() || o.WorkedBefore) {
 		rank += uint32(keepTime.Seconds())
 	}
 	route := t.touch(page.wholeRoute().key(), rank)
@@ -124,6 +125,21 @@ func (t *table) add(o Outcome) {
 	t.update(o, func(r row) { r.add(o) })
 	if !o.rejectsScanner() {
 		t.touch(scope{}.key(), math.MaxUint32).add(o)
+	}
+}
+
+// addUsual is add for an old version. A client's errors in a row count once, so that its retries do
+// not make a symptom usual.
+func (t *table) addUsual(o Outcome) {
+	var failing byte
+	if o.Symptom < classify.Redirect && o.person() != 0 {
+		failing = byte(1 + (o.person()+uint32(o.Symptom))%math.MaxUint8)
+	}
+	if failing == 0 || t.of(o.page()).get(colFailing) != int(failing) {
+		t.add(o)
+	}
+	if page := t.of(o.page()); page != nil {
+		page[colFailing] = failing
 	}
 }
 
@@ -157,9 +173,14 @@ func (r row) rate(s classify.Symptom) float64 {
 // served counts the responses that have the page's content.
 func (r row) served() int { return r.count(classify.None) + r.count(classify.Slow) }
 
-// usually reports whether a symptom is how the page works, as with a logout that redirects.
-func (r row) usually(s classify.Symptom) bool {
-	return (s == classify.Redirect || s == classify.Empty) && r.count(s) > r.served()
+// usually reports whether an outcome is how the page responds when all is well, as with a logout
+// that redirects. An error is never evidence that the old version works.
+func (r row) usually(o Outcome) bool {
+	if o.Symptom == classify.Redirect || o.Symptom == classify.Empty {
+		return r.count(o.Symptom) > r.served()
+	}
+	alwaysRefused := isRefusal(o.Symptom) && r.count(o.Symptom) > 0 && !r.didBetter(o.Symptom)
+	return alwaysRefused && !o.Old
 }
 
 // didBetter reports whether the page has had a working response without the symptom.

@@ -17,7 +17,8 @@ func (a *attempt) recordClient(always bool) {
 	h, variant := a.hop, a.pick.Endpoint.Variant
 	audiences, weights := &h.service.history.audiences, h.service.ingress.Load().weights
 	isStable := inRollout(weights, variant) && variant != weights[0].Variant
-	if isStable && audiences.Complete(variant) { // a client that arrives now is new
+	replaced := slices.Contains(h.service.ingress.Load().split().replaced, variant)
+	if replaced || isStable && audiences.Complete(variant) { // a client that arrives now is new
 		return
 	}
 	audiences.Add(variant, h.clientKey(a.req), h.isAnonymousRead(a.req), always && !isStable)
@@ -31,25 +32,31 @@ func (h *hop) standing(req *http.Request, variant string) donav1.ClientStanding 
 	if len(weights) < 2 || client == 0 {
 		return donav1.ClientStanding_CLIENT_STANDING_UNKNOWN
 	}
-	var remembered, tagged, hasOthers bool
-	known := !weights[0].UnderAnalysis // whether any other client is new
+	var remembered, tagged, hasOthers, complete bool
+	reader := h.isAnonymousRead(req)
 	for _, earlier := range weights[1:] {
 		name := earlier.Variant
 		if name == variant && name == settings.rehearsal.GetBake().GetVariant() {
 			continue
 		}
-		served, others := audiences.Has(name, client, h.isAnonymousRead(req))
+		served, others := audiences.Has(name, client, reader)
 		remembered = remembered || served
 		hasOthers = hasOthers || others
 		tagged = tagged || h.visit.wasServedBy(name)
-		known = known || audiences.Complete(name)
+		complete = complete || audiences.Complete(name)
+	}
+	hasCookie := h.visit != nil && !h.visit.Issued
+	knownToBeNew := complete || !weights[0].UnderAnalysis && hasCookie
+	if !complete { // the other users may all have been on the new version
+		_, others := audiences.Has(weights[0].Variant, client, reader)
+		hasOthers = hasOthers || others
 	}
 	switch {
 	case remembered && !hasOthers:
 		return donav1.ClientStanding_CLIENT_STANDING_ONLY
 	case remembered, tagged:
 		return donav1.ClientStanding_CLIENT_STANDING_RETURNING
-	case known:
+	case knownToBeNew:
 		return donav1.ClientStanding_CLIENT_STANDING_NEW
 	}
 	return donav1.ClientStanding_CLIENT_STANDING_UNKNOWN

@@ -27,9 +27,8 @@ func (h *hop) tryOldVersion(req *http.Request, pick *Pick) {
 		return
 	}
 	test, isRetry := s.failures.Take(tests, h.clientKey(req), pick.Endpoint.Variant, h.page(req), time.Now())
-	onlyReads := isRetry && reqkind.IsRead(req)
 	target := test.GetWriteVariant()
-	if onlyReads {
+	if isRetry && reqkind.IsRead(req) {
 		target = test.GetReadVariant()
 	}
 	if target == "" {
@@ -43,7 +42,7 @@ func (h *hop) tryOldVersion(req *http.Request, pick *Pick) {
 	if isRetry {
 		other.assigned.use, h.test = forTest, test
 	}
-	h.purpose, h.readOnly = purpose.Trial, onlyReads && pick.assigned.use != forComparison
+	h.purpose, h.readOnly = purpose.Trial, pick.assigned.use != forComparison
 	pick.Cancel()
 	*pick = other
 }
@@ -59,7 +58,7 @@ func (h *hop) page(req *http.Request) routetest.Page {
 		return routetest.Page{Route: req.URL.Path}
 	}
 	handler, _ := h.handler(req)
-	return routetest.Page{Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(req.URL.RawQuery) + handler}
+	return routetest.Page{Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(req.URL.RawQuery), Handler: handler}
 }
 
 // referrerOf returns the page whose form or script has made a request.
@@ -69,7 +68,7 @@ func referrerOf(req *http.Request) routetest.Page {
 	if followsLink || err != nil || from.Host == "" {
 		return routetest.Page{}
 	}
-	return routetest.Page{Route: classify.Route(http.MethodGet, from.Path), Query: classify.Query(from.RawQuery) + classify.Handler(from.RawQuery)}
+	return routetest.Page{Route: classify.Route(http.MethodGet, from.Path), Query: classify.Query(from.RawQuery), Handler: classify.Handler(from.RawQuery)}
 }
 
 // noteForTests remembers a client's failure, or the old version's result in a test.
@@ -81,7 +80,9 @@ func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
 	symptom := sample.Symptom(result.Code, !a.succeeded(result))
 	switch {
 	case sample.Test && h.test != nil:
-		h.service.failures.NoteResult(h.test, symptom <= classify.NotFound || symptom.String() == h.test.Symptom, time.Now())
+		listed := a.resp != nil && slices.Contains(h.test.Statuses, uint32(a.resp.StatusCode))
+		alike := listed || symptom.String() == h.test.Symptom && sample.Redirect != classify.ToOtherSite
+		h.service.failures.NoteResult(h.test, alike || symptom <= classify.NotFound, time.Now())
 		return
 	case sample.Test, result.Class == flight.Abandoned:
 		return
@@ -89,7 +90,7 @@ func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
 		return
 	}
 	outcome := routetest.Failure{
-		Client: h.clientKey(a.req), Variant: a.pick.Endpoint.Variant, Page: routetest.Page{Route: sample.Route, Query: sample.Query + sample.Handler},
+		Client: h.clientKey(a.req), Variant: a.pick.Endpoint.Variant, Page: routetest.Page{Route: sample.Route, Query: sample.Query, Handler: sample.Handler},
 		Symptom: symptom, Returning: isReturning(sample.Standing), Retried: h.copied, At: time.Now(),
 	}
 	if symptom != classify.None && a.resp != nil {

@@ -17,6 +17,7 @@ type pageHistory struct {
 	sampler       sampler
 	reads, writes visits.History   // separate, so that a crawler does not displace the rare writes
 	routes        visits.History   // the reads that have ever worked on a variant
+	shared        visits.Table     // the clients of each route
 	audiences     visits.Audiences // also kept without rehearsals, while calls are sampled
 }
 
@@ -72,22 +73,30 @@ func (a *attempt) recordHistory() {
 	if symptom == classify.None && reqkind.IsRead(a.req) {
 		s.history.routes.Add(visits.Use{Variant: byAll.Variant, Route: byAll.Route}, true)
 	}
+	if success {
+		s.history.shared.Add(byAll.Route, a.hop.visitsClient(a.req), true, false)
+	}
 	history := s.history.of(a.req)
 	history.Add(byAll, success)
 	history.Add(byClient, success)
 }
 
-// describeHistory tells the hosts how a page of the canary has done on stable, or that of a baking
-// variant on its fallback.
+// describeHistory tells the hosts how a page of the canary has done on stable, or that of a promoted
+// variant on its fallback or standby.
 func (a *attempt) describeHistory(s *report.Sample) {
 	service := a.hop.service
 	settings := service.ingress.Load().rehearsal
+	s.SharedRoute = settings != nil && service.history.shared.Works(s.Route)
 	var earlier string
 	switch a.pick.Endpoint.Variant {
 	case settings.GetCanaryVariant():
 		earlier = settings.GetStableVariant()
 	case settings.GetBake().GetVariant():
 		earlier = settings.GetBake().GetFallback()
+	default:
+		if weights := service.ingress.Load().weights; len(weights) > 1 && weights[1].Standby {
+			earlier = weights[1].Variant
+		}
 	}
 	if a.hop.inbound == nil || earlier == "" {
 		return

@@ -48,7 +48,7 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		return resp
 	case !h.wantsOpinion(req, symptom):
 		return resp
-	case isAccepted(settings.Accepted, symptom, req):
+	case h.page(req).Accepted(settings.Accepted, symptom):
 		return resp
 	case !s.rehearsal.routes.Works(route), !s.rehearsal.copyLimit.Allow():
 		return resp
@@ -58,12 +58,6 @@ func (h *hop) secondOpinion(base http.RoundTripper, req *http.Request, resp *htt
 		report(pair)
 	}
 	return resp
-}
-
-func isAccepted(accepted []string, symptom classify.Symptom, req *http.Request) bool {
-	query := req.URL.RawQuery
-	page := &donav1.CallSample{Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(query), Handler: classify.Handler(query)}
-	return classify.CoversSample(accepted, symptom, page)
 }
 
 // fallbackOpinion sends a repeatable request that failed on a promoted version to the old one: during
@@ -84,7 +78,7 @@ func (h *hop) fallbackOpinion(base http.RoundTripper, req *http.Request, resp *h
 		return resp
 	case isDeliberate(resp), slices.Contains(bake.SuccessStatuses, uint32(resp.StatusCode)):
 		return resp
-	case isAccepted(bake.Accepted, symptom, req), isAccepted(settings.Accepted, symptom, req):
+	case failure.Page.Accepted(bake.Accepted, symptom), failure.Page.Accepted(settings.Accepted, symptom):
 		return resp
 	case !s.rehearsal.copyLimit.Allow():
 		return resp

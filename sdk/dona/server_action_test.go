@@ -39,6 +39,8 @@ func TestServerActionOfAnotherTab(t *testing.T) {
 	form := http.Header{"Content-Type": {"multipart/form-data; boundary=a"}, "Sec-Fetch-Mode": {"navigate"}}
 	onTrial := promotedWithStandby()
 	onTrial.Weights[1].TrialBasisPoints = 1
+	watched := promotedWithStandby()
+	watched.RouteWatch = &donav1.RouteWatch{}
 	for _, row := range []struct {
 		name, body string
 		header     http.Header
@@ -54,6 +56,7 @@ func TestServerActionOfAnotherTab(t *testing.T) {
 		{name: "no variant has it", body: "v0", header: script, want: "unknown, sent 2, blamed 1"},
 		{name: "the canary's own page", body: "v1", header: script, oneTab: true, want: "unknown, sent 1, blamed 1"},
 		{name: "large body", body: "v1 " + strings.Repeat("a", 64<<10), header: script, want: "unknown, sent 1, blamed 0"},
+		{name: "no body", header: script, snapshot: watched, want: "unknown, sent 1, blamed 0, noted"},
 		{name: "standby on trial", body: "v1", header: script, snapshot: onTrial, want: "unknown, sent 1, blamed 0"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -73,14 +76,17 @@ func TestServerActionOfAnotherTab(t *testing.T) {
 			site.ingress.ServeHTTP(response, req)
 			time.Sleep(3 * time.Second)
 			var blamed uint32
+			var noted string
 			for _, batch := range site.Batches() {
 				for _, call := range batch.Calls {
-					if call.Code == "409" {
+					if call.GetSample().GetUncounted() {
+						noted = ", noted"
+					} else if call.Code == "409" {
 						blamed += call.Count
 					}
 				}
 			}
-			got := fmt.Sprintf("%s, sent %d, blamed %d", strings.TrimSpace(response.Body.String()), posts.Load(), blamed)
+			got := fmt.Sprintf("%s, sent %d, blamed %d", strings.TrimSpace(response.Body.String()), posts.Load(), blamed) + noted
 			if got != row.want {
 				t.Errorf("%s: got %q, want %q", row.name, got, row.want)
 			}

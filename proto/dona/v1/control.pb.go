@@ -3420,6 +3420,7 @@ type RouteTest struct {
 	Statuses      []uint32               `protobuf:"varint,7,rep,packed,name=statuses,proto3" json:"statuses,omitempty"`                         // HTTP statuses that also have the symptom
 	UntilUnix     int64                  `protobuf:"varint,8,opt,name=until_unix,json=untilUnix,proto3" json:"until_unix,omitempty"`             // the test ends then, even without a host
 	OnlyReturning bool                   `protobuf:"varint,9,opt,name=only_returning,json=onlyReturning,proto3" json:"only_returning,omitempty"` // only for clients that used the site before the release
+	Accepted      []string               `protobuf:"bytes,10,rep,name=accepted,proto3" json:"accepted,omitempty"`                                // differences that are not tested, as in RehearsalSettings
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3515,6 +3516,13 @@ func (x *RouteTest) GetOnlyReturning() bool {
 		return x.OnlyReturning
 	}
 	return false
+}
+
+func (x *RouteTest) GetAccepted() []string {
+	if x != nil {
+		return x.Accepted
+	}
+	return nil
 }
 
 // Asks proxies to report the pages that visitors use, and to get second opinions.
@@ -8900,6 +8908,7 @@ type SuspectedRoute struct {
 	Proven        bool                   `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`                                 // stable has worked for those clients between the canary's failures
 	Recent        bool                   `protobuf:"varint,7,opt,name=recent,proto3" json:"recent,omitempty"`                                 // it has failed in the last minute
 	OlderCallers  bool                   `protobuf:"varint,8,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"` // callers up to 0.6.0, which run no tests, have reported it
+	Recurring     bool                   `protobuf:"varint,9,opt,name=recurring,proto3" json:"recurring,omitempty"`                           // at the pace of its failures, the next one is not overdue yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8986,6 +8995,13 @@ func (x *SuspectedRoute) GetRecent() bool {
 func (x *SuspectedRoute) GetOlderCallers() bool {
 	if x != nil {
 		return x.OlderCallers
+	}
+	return false
+}
+
+func (x *SuspectedRoute) GetRecurring() bool {
+	if x != nil {
+		return x.Recurring
 	}
 	return false
 }
@@ -9532,6 +9548,7 @@ type CallSample struct {
 	// With RouteWatch: the call is not part of the statistics. It is a copy, or a server action that
 	// may belong to another variant's page.
 	Uncounted     bool `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
+	SharedRoute   bool `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9751,6 +9768,13 @@ func (x *CallSample) GetTest() bool {
 func (x *CallSample) GetUncounted() bool {
 	if x != nil {
 		return x.Uncounted
+	}
+	return false
+}
+
+func (x *CallSample) GetSharedRoute() bool {
+	if x != nil {
+		return x.SharedRoute
 	}
 	return false
 }
@@ -10042,7 +10066,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05tests\x18\x01 \x03(\v2\x12.dona.v1.RouteTestR\x05tests\x12%\n" +
 	"\x0ecovers_untried\x18\x02 \x01(\bR\rcoversUntried\x12#\n" +
 	"\rworked_routes\x18\x03 \x03(\aR\fworkedRoutes\x12%\n" +
-	"\x0eunnamed_routes\x18\x04 \x03(\aR\runnamedRoutes\"\x95\x02\n" +
+	"\x0eunnamed_routes\x18\x04 \x03(\aR\runnamedRoutes\"\xb1\x02\n" +
 	"\tRouteTest\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
 	"\fread_variant\x18\x02 \x01(\tR\vreadVariant\x12#\n" +
@@ -10053,7 +10077,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bstatuses\x18\a \x03(\rR\bstatuses\x12\x1d\n" +
 	"\n" +
 	"until_unix\x18\b \x01(\x03R\tuntilUnix\x12%\n" +
-	"\x0eonly_returning\x18\t \x01(\bR\ronlyReturning\"\xc2\x01\n" +
+	"\x0eonly_returning\x18\t \x01(\bR\ronlyReturning\x12\x1a\n" +
+	"\baccepted\x18\n" +
+	" \x03(\tR\baccepted\"\xc2\x01\n" +
 	"\x11RehearsalSettings\x12\x18\n" +
 	"\aexclude\x18\x01 \x03(\tR\aexclude\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -10640,7 +10666,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0funtested_routes\x18\f \x01(\rR\x0euntestedRoutes\x12+\n" +
 	"\x11blocked_addresses\x18\r \x01(\rR\x10blockedAddresses\x12)\n" +
 	"\x10blocked_requests\x18\x0e \x01(\rR\x0fblockedRequests\x12B\n" +
-	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\"\xeb\x01\n" +
+	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\"\x89\x02\n" +
 	"\x0eSuspectedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x16\n" +
@@ -10649,7 +10675,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fcorroborated\x18\x05 \x01(\bR\fcorroborated\x12\x16\n" +
 	"\x06proven\x18\x06 \x01(\bR\x06proven\x12\x16\n" +
 	"\x06recent\x18\a \x01(\bR\x06recent\x12#\n" +
-	"\rolder_callers\x18\b \x01(\bR\folderCallers\"\xc7\x04\n" +
+	"\rolder_callers\x18\b \x01(\bR\folderCallers\x12\x1c\n" +
+	"\trecurring\x18\t \x01(\bR\trecurring\"\xc7\x04\n" +
 	"\vFailedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x12\n" +
@@ -10695,7 +10722,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
 	"\bvisitors\x18\a \x01(\x04R\bvisitors\x12+\n" +
-	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\xf1\x06\n" +
+	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\x94\a\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -10725,7 +10752,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bstanding\x18\x18 \x01(\x0e2\x17.dona.v1.ClientStandingR\bstanding\x12 \n" +
 	"\vcredentials\x18\x19 \x01(\bR\vcredentials\x12\x12\n" +
 	"\x04test\x18\x1a \x01(\bR\x04test\x12\x1c\n" +
-	"\tuncounted\x18\x1b \x01(\bR\tuncounted*\x90\x01\n" +
+	"\tuncounted\x18\x1b \x01(\bR\tuncounted\x12!\n" +
+	"\fshared_route\x18\x1c \x01(\bR\vsharedRoute*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +

@@ -234,9 +234,9 @@ type OutcomeLog struct {
 	Operation     string                 `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"`
 	Users         []uint32               `protobuf:"fixed32,6,rep,packed,name=users,proto3" json:"users,omitempty"`
 	Entries       []byte                 `protobuf:"bytes,7,opt,name=entries,proto3" json:"entries,omitempty"`
-	Latest        []*LatestFailure       `protobuf:"bytes,8,rep,name=latest,proto3" json:"latest,omitempty"`               // one for each symptom
-	Second        int64                  `protobuf:"varint,9,opt,name=second,proto3" json:"second,omitempty"`              // of the latest outcome, in Unix time
-	Admitted      []uint64               `protobuf:"fixed64,10,rep,packed,name=admitted,proto3" json:"admitted,omitempty"` // the kind and client of each outcome in that second
+	Latest        []*LatestFailure       `protobuf:"bytes,8,rep,name=latest,proto3" json:"latest,omitempty"`              // one for each symptom
+	Admitted      []uint64               `protobuf:"fixed64,9,rep,packed,name=admitted,proto3" json:"admitted,omitempty"` // the second, kind and client of the latest outcomes
+	Public        bool                   `protobuf:"varint,10,opt,name=public,proto3" json:"public,omitempty"`            // enough clients have used the route for its name to be stored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,13 +327,6 @@ func (x *OutcomeLog) GetLatest() []*LatestFailure {
 	return nil
 }
 
-func (x *OutcomeLog) GetSecond() int64 {
-	if x != nil {
-		return x.Second
-	}
-	return 0
-}
-
 func (x *OutcomeLog) GetAdmitted() []uint64 {
 	if x != nil {
 		return x.Admitted
@@ -341,14 +334,22 @@ func (x *OutcomeLog) GetAdmitted() []uint64 {
 	return nil
 }
 
+func (x *OutcomeLog) GetPublic() bool {
+	if x != nil {
+		return x.Public
+	}
+	return false
+}
+
 type LatestFailure struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Symptom       string                 `protobuf:"bytes,1,opt,name=symptom,proto3" json:"symptom,omitempty"`
-	Code          string                 `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
-	Redirect      v1.RedirectKind        `protobuf:"varint,3,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`
-	ReceivedUnix  int64                  `protobuf:"varint,4,opt,name=received_unix,json=receivedUnix,proto3" json:"received_unix,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Symptom        string                 `protobuf:"bytes,1,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Code           string                 `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
+	Redirect       v1.RedirectKind        `protobuf:"varint,3,opt,name=redirect,proto3,enum=dona.v1.RedirectKind" json:"redirect,omitempty"`
+	ReceivedUnix   int64                  `protobuf:"varint,4,opt,name=received_unix,json=receivedUnix,proto3" json:"received_unix,omitempty"`
+	SuspectedSince uint32                 `protobuf:"varint,5,opt,name=suspected_since,json=suspectedSince,proto3" json:"suspected_since,omitempty"` // in the service's log: when the current suspicion began, in Unix time
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LatestFailure) Reset() {
@@ -405,6 +406,13 @@ func (x *LatestFailure) GetRedirect() v1.RedirectKind {
 func (x *LatestFailure) GetReceivedUnix() int64 {
 	if x != nil {
 		return x.ReceivedUnix
+	}
+	return 0
+}
+
+func (x *LatestFailure) GetSuspectedSince() uint32 {
+	if x != nil {
+		return x.SuspectedSince
 	}
 	return 0
 }
@@ -606,15 +614,16 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\toperation\x18\x05 \x01(\tR\toperation\x12\x14\n" +
 	"\x05users\x18\x06 \x03(\aR\x05users\x12\x18\n" +
 	"\aentries\x18\a \x01(\fR\aentries\x12/\n" +
-	"\x06latest\x18\b \x03(\v2\x17.state.v1.LatestFailureR\x06latest\x12\x16\n" +
-	"\x06second\x18\t \x01(\x03R\x06second\x12\x1a\n" +
-	"\badmitted\x18\n" +
-	" \x03(\x06R\badmitted\"\x95\x01\n" +
+	"\x06latest\x18\b \x03(\v2\x17.state.v1.LatestFailureR\x06latest\x12\x1a\n" +
+	"\badmitted\x18\t \x03(\x06R\badmitted\x12\x16\n" +
+	"\x06public\x18\n" +
+	" \x01(\bR\x06public\"\xbe\x01\n" +
 	"\rLatestFailure\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x121\n" +
 	"\bredirect\x18\x03 \x01(\x0e2\x15.dona.v1.RedirectKindR\bredirect\x12#\n" +
-	"\rreceived_unix\x18\x04 \x01(\x03R\freceivedUnix\"\x8c\x01\n" +
+	"\rreceived_unix\x18\x04 \x01(\x03R\freceivedUnix\x12'\n" +
+	"\x0fsuspected_since\x18\x05 \x01(\rR\x0esuspectedSince\"\x8c\x01\n" +
 	"\n" +
 	"Suspicions\x12)\n" +
 	"\x05watch\x18\x01 \x01(\v2\x13.dona.v1.RouteWatchR\x05watch\x12\x1a\n" +

@@ -85,7 +85,6 @@ type Rollout struct {
 	Inherited           []string                `protobuf:"bytes,63,rep,name=inherited,proto3" json:"inherited,omitempty"`                                          // the accepted differences of the variants that the canary superseded
 	StableAccepted      []string                `protobuf:"bytes,64,rep,name=stable_accepted,json=stableAccepted,proto3" json:"stable_accepted,omitempty"`          // the differences with which stable was promoted
 	AllDifferences      []string                `protobuf:"bytes,65,rep,name=all_differences,json=allDifferences,proto3" json:"all_differences,omitempty"`          // after a breach: everything that was found, by route if possible
-	Forced              bool                    `protobuf:"varint,66,opt,name=forced,proto3" json:"forced,omitempty"`                                               // an operator promoted it with PROMOTE_ALL
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -531,13 +530,6 @@ func (x *Rollout) GetAllDifferences() []string {
 		return x.AllDifferences
 	}
 	return nil
-}
-
-func (x *Rollout) GetForced() bool {
-	if x != nil {
-		return x.Forced
-	}
-	return false
 }
 
 // While both variants do worse than stable did before the rollout, the canary is paused to find
@@ -2351,7 +2343,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xd0\x12\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xb8\x12\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2425,8 +2417,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\bdeclared\x18> \x03(\tR\bdeclared\x12\x1c\n" +
 	"\tinherited\x18? \x03(\tR\tinherited\x12'\n" +
 	"\x0fstable_accepted\x18@ \x03(\tR\x0estableAccepted\x12'\n" +
-	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\x12\x16\n" +
-	"\x06forced\x18B \x01(\bR\x06forced\"\xbc\x01\n" +
+	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\"\xbc\x01\n" +
 	"\vCanaryPause\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +

@@ -1177,7 +1177,7 @@ type Bake struct {
 	Unproven        string                 `protobuf:"bytes,6,opt,name=unproven,proto3" json:"unproven,omitempty"` // see dona.v1.BakeStatus
 	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`         // only hosts of 0.6.0 set it, and then give the fallback all traffic
 	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`  // the deadline passed before the variant was proven
-	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`    // see Rollout.forced
+	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`    // an operator promoted the variant with PROMOTE_ALL
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }

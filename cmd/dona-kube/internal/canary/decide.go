@@ -119,6 +119,7 @@ func decide(w workload, host answer, now time.Time) plan {
 	case isRejected(record) && w.settled():
 		p.notices = append(p.notices, w.unusedSettings(status)...)
 	}
+	p.notices = append(p.notices, suspectedRoutes(host.status.GetRollout())...)
 	if len(p.scale) == 0 {
 		p.scale = w.retryDenied()
 	}

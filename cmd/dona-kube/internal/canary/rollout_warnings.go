@@ -12,6 +12,9 @@ import (
 // noEvidence begins the host's warning about a rehearsal that compared no page.
 const noEvidence = "the rehearsal is no evidence, because "
 
+// keepsFailing is part of the host's warning about a route that looks worse.
+const keepsFailing = " keeps failing on "
+
 // rolloutWarnings returns an Event for each of the host's warnings, and for a weak rehearsal.
 func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 	warn := func(reason, message string) {
@@ -36,8 +39,19 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 		case strings.HasPrefix(warning, "browsers load pages "):
 			problem, _, _ := strings.Cut(warning, "; ")
 			warn("SessionsAtRisk", sentences(problem, w.stickyAdvice()))
-		default:
+		case !strings.Contains(warning, keepsFailing):
 			warn("CanaryWarning", warning)
+		}
+	}
+	return all
+}
+
+// suspectedRoutes returns an Event for each route that looks worse, also after the promotion. Its
+// counts keep changing, which must not repeat the Event.
+func suspectedRoutes(r *donav1.RolloutStatus) (all []notice) {
+	for _, warning := range r.GetWarnings() {
+		if subject, _, _ := strings.Cut(warning, "; "); strings.Contains(subject, keepsFailing) {
+			all = append(all, notice{event{corev1.EventTypeWarning, "RouteSuspected", clip(warning)}, subject})
 		}
 	}
 	return all

@@ -34,6 +34,24 @@ func TestEveryWarningIsAnEvent(t *testing.T) {
 	}
 }
 
+func TestSuspectedRouteIsOneEventInEveryPhase(t *testing.T) {
+	keys := map[string]bool{}
+	for users, state := range map[string]*donav1.VariantStatus{"2": running, "3": promoted} {
+		status := proto.CloneOf(state)
+		status.Rollout.Warnings = []string{"POST /save keeps failing on b; users affected: " + users}
+		p := decideWith(build("a:stable:oo b:held:c"), status, now)
+		expectWarning(t, p, "RouteSuspected: POST /save .* users affected: "+users)
+		for _, n := range p.notices {
+			if n.reason == "RouteSuspected" {
+				keys[n.key] = true
+			}
+		}
+	}
+	if len(keys) != 1 {
+		t.Errorf("the Event has the keys %v", keys)
+	}
+}
+
 func TestWeakRehearsal(t *testing.T) {
 	for _, c := range []struct {
 		pages        float64

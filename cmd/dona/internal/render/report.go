@@ -73,6 +73,9 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	r.title = fmt.Sprintf("%s %s -> %s: %s", quote(st.GetService()), quote(st.GetStableVariant()), quote(st.GetCanaryVariant()), State(st.GetState()))
 	r.fact("Reason", quote(withoutAcceptAdvice(st, shortReason(st))))
 	r.fact("Warning", quote(attention(st)))
+	for _, warning := range st.GetWarnings() {
+		r.fact("Warning", quote(warning))
+	}
 	r.fact("Difference", quote(st.GetDifference()))
 	r.fact("Not compared", quote(strings.Join(d.GetComparison().GetAccepted(), ", ")))
 	r.fact("Rollout", quote(st.GetId()))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/judge"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -118,6 +119,7 @@ func (b *Batch) addSamples(tx store.Tx, r Rollout, counts *statev1.StepCounts) e
 	if err := cmp.Or(bakeErr, err); err != nil {
 		return err
 	}
+	b.usualPages = bake.GetEvidence().GetUsual()
 	sampled := slices.DeleteFunc(slices.Clone(b.Calls), func(call *donav1.CallOutcome) bool { return call.GetSample() == nil })
 	var canary *statev1.ReleaseOutcomes
 	if r.Running && comparison.Selected(r.Record.GetSpec()) {
@@ -161,8 +163,13 @@ func (b *Batch) addToRelease(stored *statev1.ReleaseOutcomes, sampled []*donav1.
 
 func (b *Batch) outcomeOf(call *donav1.CallOutcome, statuses Statuses) judge.Outcome {
 	latency := time.Duration(call.GetLatencyUs()) * time.Microsecond
-	return judge.Outcome{
+	o := judge.Outcome{
 		Symptom: statuses.symptom(call), Code: call.GetCode(), Sample: call.GetSample(), Latency: latency,
 		Ended: time.UnixMilli(call.GetUnixMs()), Received: b.Received,
 	}
+	if o.Symptom != classify.None {
+		isUsual := len(withoutPage(slices.Clone(b.usualPages), o)) < len(b.usualPages)
+		o.WorkedBefore = o.Sample.GetWorksOnStable() || isUsual
+	}
+	return o
 }

@@ -30,9 +30,10 @@ type Batch struct {
 	Abandoned bool      // the caller cancelled them
 	Received  time.Time // by the host's wall clock
 
-	statuses Statuses
-	accepted []string // differences
-	notes    map[*donav1.CallSample]judge.Note
+	statuses   Statuses
+	accepted   []string // differences
+	notes      map[*donav1.CallSample]judge.Note
+	usualPages []*statev1.UsedPage // of the running bake
 }
 
 // Usable returns a copy of the batch without the calls that are beyond the limits.

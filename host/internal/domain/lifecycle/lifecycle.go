@@ -52,8 +52,7 @@ type Variant struct {
 	StandbyLeft        time.Duration
 	MinCapacityPercent int      // of its endpoints, required of its successors
 	Fallback           bool     // a rollout may still give it the traffic
-	Protects           bool     // it is the fallback of a bake whose variant is not proven yet
-	Warned             bool     // a route looks worse on its successor
+	Protects           bool     // its successor is not proven yet, or has a route that looks worse
 	Rolling            bool     // it serves until a rolling update has replaced its endpoints
 	ForcedOut          bool     // an operator gave it a weight of 0
 	Flags              []string // that route to it
@@ -116,8 +115,6 @@ func (s Service) blocker(v Variant, due bool) string {
 	switch {
 	case retiresNow && v.Protects:
 		return AwaitsVisitors
-	case retiresNow && v.Warned:
-		return "a route looks worse on its successor"
 	case retiresNow && len(v.Flags) > 0:
 		return "flags route to it: " + strings.Join(v.Flags, ", ")
 	case due && s.UnconfirmedCallers == 1:

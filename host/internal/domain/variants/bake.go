@@ -17,7 +17,7 @@ import (
 
 // startBake gives the variant that r has promoted a fallback, or ends an earlier bake if r has no
 // bake time. The history must already have the replaced variant on standby.
-func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout) error {
+func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error {
 	spec := r.GetSpec()
 	if spec.GetBakeSeconds() == 0 || m.Records == nil {
 		return m.editVariants(tx, spec.GetService(), func(h history) { h.Bake = nil })
@@ -32,7 +32,7 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout) error {
 		Variant: spec.CanaryVariant, Fallback: spec.StableVariant,
 		Accepted: r.Accepted, SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
 	}
-	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: r.Forced}
+	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: forced}
 	// With daily releases, one rarely used route would otherwise keep the same fallback for weeks.
 	mostlyUsed := 2*len(record.Evidence.GetUnused()) <= len(record.Evidence.GetUsual())
 	outdated := mostlyUsed && now-l.Bake.GetFallbackSinceMs() >= duration
@@ -65,9 +65,10 @@ func (l *lineup) usableFallback() string {
 	return fallback
 }
 
-// awaitsVisitors reports whether a variant is kept as the fallback of an unproven one.
+// awaitsVisitors reports whether a variant is kept as the way back from an unproven or suspected one.
 func (h history) awaitsVisitors(variant string) bool {
-	return h.Bake.GetUnproven() != "" && h.Bake.GetSettings().GetFallback() == variant
+	isFallback := h.Bake.GetUnproven() != "" && h.Bake.GetSettings().GetFallback() == variant
+	return isFallback || slices.Contains(h.Suspicions.GetKept(), variant)
 }
 
 // endStandbys lets the standby time of the replaced variants expire. They still stop only when that is safe.

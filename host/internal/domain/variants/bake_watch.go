@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/judge"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -76,4 +77,10 @@ func (l *lineup) stableVariant() string {
 		return l.serving[0]
 	}
 	return ""
+}
+
+// awaitsWrites reports whether a usual write has not worked yet, or any write has failed lately.
+func awaitsWrites(e *statev1.BakeEvidence, findings []judge.Finding) bool {
+	return slices.ContainsFunc(e.Unused, (*statev1.UsedPage).GetWrite) ||
+		slices.ContainsFunc(findings, func(f judge.Finding) bool { return classify.IsWrite(f.Name) })
 }

@@ -131,6 +131,7 @@ func (h history) serve(variants []string) {
 // Ending describes the end of a rollout.
 type Ending struct {
 	WasDeferred  bool    // it completes a deferred rollback or abort
+	Forced       bool    // an operator has skipped the remaining steps
 	FailureLimit float64 // for watching the variant that wins; see verdict.Plan.FailureLimit
 }
 
@@ -186,7 +187,7 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 	if err != nil || outcome != promoted {
 		return err
 	}
-	return m.startBake(tx, r)
+	return m.startBake(tx, r, end.Forced)
 }
 
 // Queue makes a variant wait for an automatic rollout.

@@ -44,9 +44,7 @@ type release struct {
 	accepted []string
 	// The variants that a test may send requests to. Without the first, there are only warnings.
 	reads, writes string
-	// onlyFailures means that the other symptoms may be deliberate, and cause only warnings.
-	onlyFailures bool
-	deadline     time.Time // until then, a warning keeps the earlier variants running
+	deadline      time.Time // until then, a warning keeps the earlier variants running
 }
 
 // wayBack is the variant that a rollback returns to. The direct predecessor suits the data best.
@@ -54,8 +52,9 @@ func (r release) wayBack() string { return cmp.Or(r.writes, r.reads, r.Earlier[0
 
 // mayAct reports whether a finding may cause a test or a rollback.
 func (r release) mayAct(f judge.Finding) bool {
-	allowed := !r.onlyFailures || f.Symptom == classify.Failure
-	reachable := r.writes != "" || !classify.IsWrite(f.Name)
+	// After a rollback, the open pages of the rejected version send requests that the old one refuses.
+	allowed := r.phase == inSteps || r.phase == inBake || f.Symptom == classify.Failure
+	reachable := r.writes != "" || f.HasReads()
 	return r.reads != "" && allowed && reachable
 }
 
@@ -68,13 +67,9 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 	if l.Bake != nil {
 		all = append(all, l.bakingRelease(bake))
 	}
-	spec := l.rollout.GetSpec()
-	began := l.rollingOut() && l.rollout.GetFirstWeightsVersion() != 0
-	hasStandby := l.Bake == nil && l.promotionStands() && l.record(spec.GetStableVariant()).GetStage() == retiring
-	if comparison.Selected(spec) && (began || hasStandby) {
-		r, latestErr := m.latestRelease(tx, l)
-		all, err = append(all, r), cmp.Or(err, latestErr)
-	}
+	standby, standbyErr := m.releaseOnStandby(tx, l)
+	canary, canaryErr := l.releaseInSteps(tx)
+	all = slices.Concat(all, standby, canary)
 	mayMove, moveErr := m.mayMoveTraffic(tx, l)
 	for i, r := range all {
 		if l.eligible[r.writes] == 0 {
@@ -88,31 +83,51 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 		}
 		all[i] = r
 	}
-	return all, cmp.Or(err, moveErr)
+	return all, cmp.Or(err, standbyErr, canaryErr, moveErr)
 }
 
-// latestRelease is the canary of the latest rollout, during its steps or its standby time.
-func (m *Manager) latestRelease(tx store.ReadTx, l *lineup) (release, error) {
-	stable := l.rollout.GetSpec().GetStableVariant()
+// releaseInSteps returns the canary of the running rollout, if the gate compares it.
+func (l *lineup) releaseInSteps(tx store.ReadTx) ([]release, error) {
+	spec := l.rollout.GetSpec()
+	if !l.rollingOut() || l.rollout.GetFirstWeightsVersion() == 0 || !comparison.Selected(spec) {
+		return nil, nil
+	}
 	accepted, err := rollouts.AcceptedIn(tx, l.rollout)
 	r := release{Release: calls.ReleaseOf(l.rollout), accepted: accepted}
-	migrated := slices.Contains(accepted, comparison.Migration)
-	if l.rollingOut() {
-		if l.rollout.GetDeferred() == 0 {
-			r.reads, r.writes = stable, stable
+	if l.rollout.GetDeferred() == 0 {
+		r.reads, r.writes = spec.StableVariant, spec.StableVariant
+	}
+	return []release{r}, err
+}
+
+// releaseOnStandby returns a promoted variant that has a standby, but no bake. Without that setting,
+// a replaced version gets only reads, and only after server errors.
+func (m *Manager) releaseOnStandby(tx store.ReadTx, l *lineup) ([]release, error) {
+	promotion, id := l.rollout, l.record(l.stableVariant()).GetRolloutId()
+	if l.Bake != nil || id == "" || l.weights.GetRolloutId() == "" {
+		return nil, nil
+	}
+	if id != promotion.GetId() { // a later rollout has started
+		promotion = &statev1.Rollout{}
+		if err := rollouts.LoadOptional(tx, rollouts.HistoryKey(l.service, id), promotion); err != nil {
+			return nil, err
 		}
-		return r, err
 	}
-	r.phase, r.onlyFailures = inStandby, l.rollout.GetForced()
-	if l.weights.Proportional { // a rolling update is replacing the old version
-		return r, err
+	standby := promotion.GetSpec().GetStableVariant()
+	if !rollouts.Promoted(promotion) || !comparison.Selected(promotion.Spec) || l.record(standby).GetStage() != retiring {
+		return nil, nil
 	}
-	r.deadline = units.FromMS(l.rollout.GetEndedMs()).Add(maxWarnedStandby)
-	instances, instancesErr := m.Records.Instances(tx, l.service, stable)
-	if !migrated && !slices.ContainsFunc(instances, l.mayBeAnotherBuild) {
-		r.reads = stable // only the bake setting allows writes to a replaced version
+	accepted, acceptedErr := rollouts.AcceptedIn(tx, promotion)
+	instances, err := m.Records.Instances(tx, l.service, standby)
+	r := release{Release: calls.ReleaseOf(promotion), phase: inStandby, accepted: accepted}
+	unsuitable := slices.Contains(accepted, comparison.Migration) || slices.ContainsFunc(instances, l.mayBeAnotherBuild)
+	if !l.weights.Proportional { // or a rolling update is replacing the standby
+		r.deadline = units.FromMS(promotion.GetEndedMs()).Add(maxWarnedStandby)
+		if l.promotionStands() && !unsuitable {
+			r.reads = standby
+		}
 	}
-	return r, cmp.Or(err, instancesErr)
+	return []release{r}, cmp.Or(acceptedErr, err)
 }
 
 func (l *lineup) bakingRelease(e *statev1.BakeEvidence) release {
@@ -158,7 +173,7 @@ func (l *lineup) evaluate(r release, stored *statev1.ReleaseOutcomes, wall time.
 	}
 	return slices.DeleteFunc(judge.Open(stored).Evaluate(q), func(f judge.Finding) bool {
 		expired := (r.phase == inStandby || r.phase == afterRollback) && wall.Sub(f.Latest) > warningLifetime
-		lacksNewFeature := r.phase == afterRollback && f.Symptom != classify.Failure
+		lacksNewFeature := r.phase == afterRollback && f.Symptom == classify.NotFound
 		return f.Redundant || expired || lacksNewFeature
 	})
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/judge"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -29,7 +28,7 @@ func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, f judge.Finding, d
 	to := r.wayBack()
 	when := map[phase]string{inStandby: "after its promotion, ", inBake: "after the promotion, ", afterRollback: "after the rollback, "}
 	control := r.reads
-	if classify.IsWrite(f.Name) {
+	if !f.HasReads() {
 		control = r.writes
 	}
 	reason := text.Line(when[r.phase] + f.Describe(r.Variant, control))

@@ -12,7 +12,6 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
-	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/classify"
@@ -53,6 +52,10 @@ func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durabilit
 		if r.phase == inBake {
 			noteUnproven(l.Bake, bake.Evidence, findings, tx.Now())
 			next.coverUntried(r, stored.WorkedRoutes)
+			// Only the direct predecessor may get writes, so it stays beside an older fallback.
+			if l.Bake.Unproven != "" && r.writes != "" && awaitsWrites(bake.Evidence, findings) {
+				next.Kept = append(next.Kept, r.writes)
+			}
 		}
 		next.warn(l.service, r, findings, tx.Now())
 		next.test(r, findings, wall)
@@ -110,27 +113,33 @@ func (s suspicions) coverUntried(r release, worked []uint32) {
 	}
 }
 
-// warn adds the warnings about a release. Only their numbers change while they last, so that each
-// is notified once.
-func (s suspicions) warn(service string, r release, findings []judge.Finding, now time.Time) {
+// describeWarning returns a text in which only the numbers change, so that it is notified once.
+func describeWarning(service string, r release, f judge.Finding) string {
+	warning := fmt.Sprintf("%s keeps failing on %s; see dona rollout status %s; it %s for %d of %d requests; users affected: %d",
+		f.Subject(), r.Variant, service, classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, f.Clients)
+	if f.IsPrivate() {
+		warning += "; the proxy's log has the path for this hash"
+	}
 	goBack := "dona rollout rollback " + service + " --to " + r.wayBack()
 	if r.phase == afterRollback {
 		goBack = "dona rollout lift " + service + " " + r.wayBack() // which rolls it out again
 	}
+	quoted := "'" + strings.ReplaceAll(f.Difference(), "'", `'\''`) + "'"
+	return fmt.Sprintf("%s; to go back, run: %s; to accept it, run: dona rollout accept %s --variant %s --difference %s", warning, goBack, service, r.Variant, quoted)
+}
+
+// warn adds the warnings about a release, and keeps its earlier variants.
+func (s suspicions) warn(service string, r release, findings []judge.Finding, now time.Time) {
 	for _, f := range findings[:min(len(findings), maxWarnings)] {
-		// Once a rejected variant has stopped, there is no way back to it. So any failure keeps it.
-		keeps := f.Level >= judge.Suspected || r.phase == afterRollback
+		// Once a rejected variant has stopped, there is no way back to it. So any server error keeps it.
+		keeps := f.Level >= judge.Suspected || r.phase == afterRollback && f.Symptom == classify.Failure
 		if keeps && now.Before(r.deadline) {
 			s.Kept = rollouts.Union(s.Kept, r.Earlier)
 		}
 		if f.Level < judge.Suspected {
-			break
+			continue
 		}
-		quoted := "'" + strings.ReplaceAll(f.Difference(), "'", `'\''`) + "'"
-		s.Warnings = append(s.Warnings, text.Line(fmt.Sprintf(
-			"%s keeps failing on %s; see dona rollout status %s; it %s for %d of %d requests; users affected: %d; to go back, run: %s; "+
-				"to accept it, run: dona rollout accept %[3]s --variant %[2]s --difference %[9]s",
-			f.Subject(), r.Variant, service, classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, f.Clients, goBack, quoted)))
+		s.Warnings = append(s.Warnings, describeWarning(service, r, f))
 		if f.IsPrivate() {
 			s.Watch.UnnamedRoutes = append(s.Watch.UnnamedRoutes, classify.RouteHash(f.Name))
 		}
@@ -147,12 +156,13 @@ func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
 			continue
 		}
 		t.Variant, t.ReadVariant, t.WriteVariant = r.Variant, r.reads, r.writes
+		t.Accepted = r.accepted
 		s.Watch.Tests = append(s.Watch.Tests, t)
 		if f.Symptom != classify.Failure {
 			continue
 		}
 		t.Statuses = limits.HTTPStatuses(r.Spec.GetFailureStatuses())
-		if f.OlderCallers && r.phase != inSteps && !classify.IsWrite(f.Name) {
+		if f.OlderCallers && r.phase != inSteps && f.HasReads() {
 			s.TrialVariant = r.reads
 		}
 	}
@@ -160,9 +170,14 @@ func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
 	slices.SortFunc(s.Watch.Tests[before:], func(a, b *donav1.RouteTest) int {
 		return cmp.Or(cmp.Compare(a.Route, b.Route), cmp.Compare(a.Query, b.Query), cmp.Compare(a.Symptom, b.Symptom))
 	})
-	if len(s.Watch.Tests) > before {
-		s.Warnings = append(s.Warnings, describeTest(s.Watch.Tests[before]))
+	if len(s.Watch.Tests) == before {
+		return
 	}
+	notice := describeTest(s.Watch.Tests[before])
+	if s.TrialVariant == r.reads {
+		notice += "; callers up to 0.6.0 send a tenth of all reads there instead"
+	}
+	s.Warnings = append(s.Warnings, notice)
 }
 
 func describeTest(t *donav1.RouteTest) string {

@@ -59,14 +59,19 @@ func (in *Input) likelyDifference(c Check) (Check, bool) {
 func (in *Input) suspectedRoute(c Check) (Check, bool) {
 	p, a := in.Plan, in.Comparison
 	limit := p.Duration(in.Step) + maxEarlyWait
+	// Without a fallback, this is the last chance to see a rarely used route fail again.
+	patient := in.waitsForEvidence() && !in.reliesOnBake()
+	keepsFailing := a.Failing || a.FailsAgain && !in.reliesOnBake()
 	switch {
-	case !a.Failing, a.Concern >= comparison.Likely: // the rate tests have their own limits
+	case !keepsFailing, a.Concern >= comparison.Likely && in.gathersEvidence(): // that step then waits anyway
 		return c, false
-	case a.Corroborated && (in.gathersEvidence() || in.lastStep()):
+	case a.Corroborated && in.lastStep():
+		limit = max(limit, concernFactor*p.evidenceWait())
+	case a.Corroborated && in.gathersEvidence():
 		limit = max(limit, p.evidenceWait())
 	case !in.lastStep():
 		return c, false
-	case in.waitsForEvidence() && !in.reliesOnBake():
+	case patient:
 		limit = max(limit, p.evidenceWait())
 	}
 	return c.waitingFor("checking a possible difference: %s", c.Detail), in.Dwell < limit

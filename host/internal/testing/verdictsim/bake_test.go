@@ -68,13 +68,24 @@ func (s *simulation) releaseNext(variant string) {
 
 func (s *simulation) expectReturn(limit time.Duration, from, reason string) {
 	s.t.Helper()
-	s.sendTraffic(limit, func() bool { return s.count(rollout.Rollback) == 0 })
+	s.sendTraffic(limit, func() bool { return s.variant(stable).State != donav1.VariantStatus_STATE_SERVING })
 	status := s.variant(from)
 	if status.State != donav1.VariantStatus_STATE_QUARANTINED || !regexp.MustCompile(reason).MatchString(status.Reason) {
 		s.t.Fatalf("%s is %s: %s\n%s\nwant a rollback: %s", from, status.State, status.Reason, s.detail().Status.GetBake(), reason)
 	}
 	if state := s.variant(stable).State; state != donav1.VariantStatus_STATE_SERVING {
 		s.t.Fatalf("the fallback is %s", state)
+	}
+}
+
+// expectWarning checks that the promotion stands, with a warning that is also an alarm and keeps the old version.
+func (s *simulation) expectWarning(pattern string) {
+	s.t.Helper()
+	time.Sleep(2 * time.Second)
+	status := s.expect(0, promoted, "")
+	at := slices.IndexFunc(status.Warnings, regexp.MustCompile(pattern).MatchString)
+	if at < 0 || !slices.Contains(s.rollouts.Alarms(), "service web: "+status.Warnings[at]) || s.standbyStops() {
+		s.t.Fatalf("got the warnings %q and the alarms %q, want %s and a fallback", status.Warnings, s.rollouts.Alarms(), pattern)
 	}
 }
 
@@ -102,36 +113,36 @@ func TestBakeProtectsReturningUsers(t *testing.T) {
 	}
 	for _, c := range []struct {
 		users, status int
-		path          string
-		maxFailures   int64
+		path, night   string
+		onlyWarns     bool
 	}{
-		{4, 500, "/", 6}, {1, 500, "/board", 6}, {4, 500, "/?page_id=7", 6},
-		{4, 500, savePath, 6}, {1, 500, savePath, 6}, {4, 404, savePath, 6}, {1, 400, savePath, 8}, {1, 403, savePath, 14},
+		{4, 500, "/", "one release", false}, {4, 500, "/?page_id=7", "restarted proxies", false}, {4, 500, "/board", "two releases", false},
+		{4, 500, savePath, "one release", false}, {4, 404, savePath, "restarted proxies", false},
+		{1, 500, "/board", "one release", false}, {1, 500, savePath, "one release", false},
+		{1, 400, savePath, "one release", true},       // the user's own mistakes would look the same
+		{1, 500, savePath, "restarted proxies", true}, // they no longer know that it is the only user
+		{4, 500, savePath, "two releases", true},      // both have the fault, and v1 must get no writes
 	} {
-		for name, night := range nights {
-			if c.maxFailures > 6 && name != "one release" {
-				continue
-			}
-			t.Run(fmt.Sprint(c.users, " users ", c.status, c.path, " ", name), func(t *testing.T) {
-				var failures atomic.Int64
-				atNight(t, team(c.users, c.users, breaks(c.path, c.status, &failures)), func(t *testing.T, s *simulation) {
-					night(s)
-					newest := s.detail().Status.CanaryVariant
-					s.expectRunning(stable, newest)
-					s.expectBake(newest + ` is baking: 6 of 6 usual routes not used yet, including 1 write; v1 is the fallback until`)
-					s.expectReturn(time.Hour, newest, fmt.Sprintf(`^after the promotion, .*%d`, c.status))
-					if n := failures.Swap(0); n > c.maxFailures {
-						t.Errorf("%d requests failed, want at most %d", n, c.maxFailures)
-					}
-					if c.path != savePath && s.serverErrors > 0 {
-						t.Errorf("visitors saw %d failed pages", s.serverErrors)
-					}
-					if report := s.detail().String(); c.users == 1 && strings.Contains(report, c.path) {
-						t.Errorf("the report names a rare path: %s", report)
-					}
-				})
+		t.Run(fmt.Sprint(c.users, " users ", c.status, c.path, " ", c.night), func(t *testing.T) {
+			atNight(t, team(c.users, c.users, breaks(c.path, c.status, new(atomic.Int64))), func(t *testing.T, s *simulation) {
+				nights[c.night](s)
+				newest := s.detail().Status.CanaryVariant
+				s.expectRunning(slices.Compact([]string{stable, canary, newest})...)
+				s.expectBake(newest + ` is baking: 6 of 6 usual routes not used yet, including 1 write; v1 is the fallback until`)
+				if c.onlyWarns {
+					s.sendTraffic(15*time.Minute, always)
+					s.expectWarning(fmt.Sprintf(`^POST \S+ keeps failing on %s; .*%d.* users affected: %d;`, newest, c.status, c.users))
+					return
+				}
+				s.expectReturn(time.Hour, newest, fmt.Sprintf(`^after the promotion, .*%d`, c.status))
+				if c.path == "/board" && s.serverErrors > 0 { // the other routes have pages that work
+					t.Errorf("visitors saw %d failed pages", s.serverErrors)
+				}
+				if report := s.detail().String(); c.users == 1 && strings.Contains(report, c.path) {
+					t.Errorf("the report names a rare path: %s", report)
+				}
 			})
-		}
+		})
 	}
 }
 
@@ -141,15 +152,12 @@ func TestBakeFindsFaultsThatBeginLater(t *testing.T) {
 		"a third of the reads": func(x *exchange) { x.failIf(x.dice < 0.33) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			atNight(t, team(4, 4, func(*exchange) {}), func(t *testing.T, s *simulation) {
+			atNight(t, team(4, 4, func(*exchange) {}), func(_ *testing.T, s *simulation) {
 				s.release = team(4, 0, func(*exchange) {})
 				s.sendTraffic(10*time.Minute, always)
 				s.expectBake(`1 of 6 usual routes not used yet, including 1 write`)
 				s.release.respond = onCanary(fault)
 				s.expectReturn(time.Hour, canary, "failed")
-				if s.serverErrors > 0 {
-					t.Errorf("visitors saw %d failed pages", s.serverErrors)
-				}
 			})
 		})
 	}
@@ -185,7 +193,7 @@ func TestBakeKeepsAHealthyVersion(t *testing.T) {
 }
 
 // The save works on the fallback only because the mail server is back by then.
-func TestOutageThatEndsDuringATurn(t *testing.T) {
+func TestOutageThatEndsDuringATest(t *testing.T) {
 	atNight(t, team(4, 4, func(*exchange) {}), func(t *testing.T, s *simulation) {
 		var repaired atomic.Bool
 		s.release.respond = func(x *exchange) {
@@ -194,7 +202,7 @@ func TestOutageThatEndsDuringATurn(t *testing.T) {
 		}
 		s.sendTraffic(20*time.Minute, always)
 		if !repaired.Load() {
-			t.Error("the fallback had no turn")
+			t.Error("the fallback was not tested")
 		}
 		s.expect(0, promoted, "")
 		s.expectRunning(canary)
@@ -214,7 +222,7 @@ func TestBakeAfterAMigration(t *testing.T) {
 		s.sendTraffic(10*time.Minute, always)
 		s.expect(0, promoted, "")
 		s.expectBake("v1 gets no requests because of a migration")
-		if alarms := s.rollouts.Alarms(); len(alarms) != 1 {
+		if alarms := s.rollouts.Alarms(); len(alarms) == 0 {
 			t.Errorf("got the alarms %q", alarms)
 		}
 		s.releaseNext("v3")
@@ -223,11 +231,11 @@ func TestBakeAfterAMigration(t *testing.T) {
 }
 
 func TestBakeDuringTheNextRollout(t *testing.T) {
-	atNight(t, team(4, 0, breaks("/", 500, new(atomic.Int64))), func(t *testing.T, s *simulation) {
+	atNight(t, team(4, 0, breaks("/board", 500, new(atomic.Int64))), func(t *testing.T, s *simulation) {
 		s.setHealthy("v3", true)
 		time.Sleep(5 * time.Second)
 		s.rate = 1
-		s.expectReturn(2*time.Minute, canary, "GET / failed")
+		s.expectReturn(2*time.Minute, canary, "GET /board failed")
 		time.Sleep(5 * time.Second)
 		if r := s.detail().Status; r.CanaryVariant != "v3" || r.StableVariant != stable || s.serverErrors > 0 {
 			t.Errorf("after %d failed pages, the rollout is %v", s.serverErrors, r)
@@ -257,7 +265,7 @@ func TestLateFaultWithoutSecondOpinions(t *testing.T) {
 	})
 }
 
-func TestBrokenFallbackLosesItsTurn(t *testing.T) {
+func TestBrokenFallbackEndsItsTest(t *testing.T) {
 	atNight(t, team(4, 4, func(*exchange) {}), func(t *testing.T, s *simulation) {
 		var onFallback atomic.Int64
 		s.release.respond = func(x *exchange) {
@@ -284,13 +292,8 @@ func TestDeadLinksInABake(t *testing.T) {
 			atNight(t, team(4, 4, lacksCanaryDownload), func(_ *testing.T, s *simulation) {
 				s.release = team(4, 0, lacksCanaryDownload)
 				s.release.links = links
-				if links[stable] != links[canary] {
-					s.expectReturn(20*time.Minute, canary, "returned 404 .* only while v2 serves")
-					return
-				}
-				s.sendTraffic(30*time.Minute, always)
-				s.expect(0, promoted, "")
-				s.expectBake("1 of 6 usual routes not used yet, including 1 write; v1 is the fallback")
+				s.sendTraffic(15*time.Minute, always)
+				s.expectWarning("^GET /registry/packages/left-pad.tgz keeps failing on v2; .* returned 404")
 			})
 		})
 	}

@@ -62,7 +62,9 @@ func TestHowABakeEnds(t *testing.T) {
 		},
 		"a rollback after that has retired": func(s *simulation) {
 			s.releaseNext("v3")
+			s.send(s.proxies[0], &exchange{request: request{method: "POST", path: savePath, status: 200, bytes: 2000}})
 			time.Sleep(11 * time.Minute)
+			s.expectRunning(stable, "v3")
 			s.rollBack()
 			s.expectReturn(0, "v3", "by an operator")
 		},
@@ -88,7 +90,7 @@ func TestBakeWithoutVisitorsLastsForTheStandby(t *testing.T) {
 	})
 }
 
-func TestBakeSkipsOnlyAFutileWait(t *testing.T) {
+func TestBakeWaitsOnlyIfTheUserAsks(t *testing.T) {
 	for name, c := range map[string]struct {
 		rate      float64
 		settings  func(*donav1.StartRolloutRequest)
@@ -96,7 +98,8 @@ func TestBakeSkipsOnlyAFutileWait(t *testing.T) {
 		waits     bool
 	}{
 		"a quiet site":  {rate: 0.2},
-		"a busy site":   {rate: 4, waits: true},
+		"a busy site":   {rate: 4},
+		"a busier site": {rate: 15},
 		"a migration":   {rate: 0.2, migration: true, waits: true},
 		"evidence_wait": {rate: 0.2, waits: true, settings: func(r *donav1.StartRolloutRequest) { r.EvidenceWaitSeconds = 300 }},
 		"min_requests":  {rate: 0.2, waits: true, settings: func(r *donav1.StartRolloutRequest) { r.MinRequests = 5 }},

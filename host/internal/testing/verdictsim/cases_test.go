@@ -30,6 +30,7 @@ type exchange struct {
 	json       string            // the response's body
 	faulty     bool              // the response gets faultHeader
 
+	variant   string
 	canary    bool
 	lastPage  string        // the variant of the client's previous page
 	minor     bool          // it is for the trace's minor path

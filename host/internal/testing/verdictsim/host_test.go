@@ -97,7 +97,10 @@ type host struct {
 	reports  *service.Reports
 	batches  atomic.Int64
 	listener *bufconn.Listener
+	server   *grpc.Server
 	edit     func(*donav1.CallOutcome) // imitates another kind of caller; may be nil
+
+	omitsRouteWatch atomic.Bool // so that the proxies behave as older ones do
 
 	mu          sync.Mutex
 	transitions []rollout.Transition
@@ -125,6 +128,7 @@ func newHost(t *testing.T, edit func(*donav1.CallOutcome), application http.Roun
 	h.setHealthy(stable, true)
 	h.setHealthy(canary, true)
 	server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
+	h.server = server
 	donav1.RegisterControlPlaneServer(server, h)
 	var running sync.WaitGroup
 	running.Go(func() { _ = server.Serve(h.listener) })
@@ -168,6 +172,9 @@ func (h *host) WatchConfig(_ *donav1.WatchConfigRequest, stream donav1.ControlPl
 			snapshot, err = h.plane.Build(tx, web, nil)
 			return err
 		})
+		if err == nil && h.omitsRouteWatch.Load() {
+			snapshot.Config.RouteWatch = nil
+		}
 		if err == nil && snapshot.Config.Version != sent {
 			sent, err = snapshot.Config.Version, stream.Send(snapshot.Config)
 		}

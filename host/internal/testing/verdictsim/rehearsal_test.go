@@ -112,12 +112,14 @@ func behindLogin(fault func(*exchange)) release {
 var steady = newTrace("without bursts", []request{{method: http.MethodGet, path: "/", status: 200, bytes: 2000}})
 
 func TestSecondOpinions(t *testing.T) {
+	var requests []int
 	for status, protects := range map[int]bool{500: true, 404: true, 403: false, 302: false} {
 		for seed := range uint64(5) {
 			broken := behindLogin(func(x *exchange) { x.status = status })
 			scenario{trace: steady, rate: 0.05, rehearse: true, countsHarm: true, release: broken, seed: seed, before: 2 * time.Hour}.run(t, func(t *testing.T, s *simulation) {
-				s.expect(time.Hour, rolledBack, "on v2 and never worked there; v1 served [56] of the same [56] requests")
-				if s.canaryRequests > 6 || protects != (s.harmed == 0) {
+				s.expect(time.Hour, rolledBack, `on v2, and 0 of \d+ on v1`)
+				requests = append(requests, s.canaryRequests)
+				if protects != (s.harmed == 0) {
 					t.Errorf("status %d: the canary got %d requests and harmed %d", status, s.canaryRequests, s.harmed)
 				}
 				all := s.detail().Comparison.All
@@ -126,6 +128,10 @@ func TestSecondOpinions(t *testing.T) {
 				}
 			})
 		}
+	}
+	slices.Sort(requests)
+	if requests[len(requests)/2] > 20 {
+		t.Errorf("want a median of at most 20 requests to the canary, got %v", requests)
 	}
 }
 

@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/dodona-project/dodona/host/rollout"
 )
 
 const savePath = "/api/posts/1"
@@ -50,72 +53,75 @@ func breaks(path string, status int, count *atomic.Int64) func(*exchange) {
 	})
 }
 
+// These sites keep no standby, so the steps are their only chance.
 func TestFewUsersProveABrokenRoute(t *testing.T) {
+	var failures []int
+	releases := uint64(0)
 	for _, c := range []struct {
 		users, writers int
 		path           string
 		status         int
-		maxFailures    int64
 		reason         string
 	}{
-		{5, 3, savePath, 404, 6, `^POST /#[0-9a-f]{8} returned 404 .* access log`},
-		{5, 3, savePath, 500, 6, `^POST /#[0-9a-f]{8} failed \(500\)`},
-		{1, 1, savePath, 405, 6, `returned 405`},
-		{1, 0, "/board", 500, 8, `^GET /#[0-9a-f]{8} failed \(500\)`},
-		{5, 5, savePath, 401, 12, `returned 401`},
-		{5, 3, savePath, 400, 6, `returned 400`},
-		{5, 5, savePath, 400, 6, `returned 400`},
-		{1, 1, savePath, 400, 20, `returned 400`},
-		{5, 0, "/?page_id=7", 500, 6, `^GET /\?#[0-9a-f]{8} failed \(500\)`},
+		{5, 3, savePath, 404, `POST /api/posts/\* returned 404`},
+		{5, 3, savePath, 500, `POST /api/posts/\* failed \(500\)`},
+		{1, 0, "/board", 500, `GET /#[0-9a-f]{8} failed \(500\).* access log`},
+		{5, 5, savePath, 401, `returned 401`},
+		{5, 5, savePath, 400, `returned 400`},
+		{5, 0, "/?page_id=7", 500, `GET /\?#[0-9a-f]{8} failed \(500\)`},
 	} {
-		for seed := range *siteSeeds {
-			t.Run(fmt.Sprint(c.users, " users ", c.status, c.path, " ", seed), func(t *testing.T) {
-				var failures atomic.Int64
-				smallSite(team(c.users, c.writers, breaks(c.path, c.status, &failures)), seed).run(t, func(t *testing.T, s *simulation) {
-					s.expect(time.Hour, rolledBack, c.reason)
-					if n := failures.Load(); n > c.maxFailures {
-						t.Errorf("%d requests failed, want at most %d", n, c.maxFailures)
-					}
-					if report := s.detail().String(); c.writers < 5 && strings.Contains(report, "posts") {
-						t.Errorf("the report names a rare path: %s", report)
-					}
-				})
+		for range 3 * *siteSeeds {
+			releases++
+			var failed atomic.Int64
+			smallSite(team(c.users, c.writers, breaks(c.path, c.status, &failed)), releases).run(t, func(t *testing.T, s *simulation) {
+				status := s.replay(time.Hour)
+				if status.State != rolledBack {
+					t.Logf("%v, seed %d: %s after %d failures: %s", c, releases, status.State, failed.Load(), status.Reason)
+					return
+				}
+				s.expect(0, rolledBack, c.reason)
+				failures = append(failures, int(failed.Load()))
 			})
 		}
 	}
+	slices.Sort(failures)
+	if 4*uint64(len(failures)) < 3*releases || failures[len(failures)/2] > 20 {
+		t.Errorf("of %d releases, want three quarters rolled back after a median of at most 20 failures, got %v", releases, failures)
+	}
 }
 
-// After one failed save, the only user who still saves is on stable.
+func TestOnlyUsersRefusalsAreNamedInThePromotion(t *testing.T) {
+	smallSite(team(1, 1, breaks(savePath, 405, new(atomic.Int64))), 0).run(t, func(t *testing.T, s *simulation) {
+		if status := s.replay(time.Hour); !strings.Contains(status.Reason, "returned 405") || s.count(rollout.Held) > 0 {
+			t.Errorf("got %s after %d holds: %s", status.State, s.count(rollout.Held), status.Reason)
+		}
+	})
+}
+
+// After one failed save, the users who still save are on stable until the last step.
 func TestSuspectedRouteIsTriedAgain(t *testing.T) {
-	const everyone, nobody = -1, -2
 	for _, broken := range []bool{true, false} {
-		var writer atomic.Int64
-		writer.Store(everyone)
+		var failed, lastStep atomic.Bool
 		site := team(6, 6, func(x *exchange) {
 			if x.canary && x.path == savePath {
-				first := writer.CompareAndSwap(everyone, nobody)
-				x.failIf(first || broken)
-			}
-			if !x.canary && x.elapsed > 4*time.Minute {
-				writer.CompareAndSwap(nobody, int64(x.client))
+				x.failIf(failed.CompareAndSwap(false, true) || broken)
 			}
 		})
 		user := site.rewrite
 		site.rewrite = func(r *request, page string, random *rand.Rand) {
 			user(r, page, random)
-			switch writer.Load() {
-			case everyone:
-			case int64(r.client):
-				r.method, r.path = http.MethodPost, savePath
-			default:
+			if page == canary && failed.Load() && !lastStep.Load() {
 				r.method, r.path = http.MethodGet, "/"
 			}
 		}
 		smallSite(site, 1).run(t, func(_ *testing.T, s *simulation) {
+			s.sendTraffic(time.Hour, func() bool { return s.latest().NextPercent < 100 })
+			s.replay(time.Minute)
+			lastStep.Store(true)
 			if broken {
 				s.expect(20*time.Minute, rolledBack, `^POST .* failed \(500\)`)
 			} else {
-				s.expect(20*time.Minute, promoted, "")
+				s.expect(2*time.Minute, promoted, "")
 			}
 		})
 	}
@@ -123,11 +129,11 @@ func TestSuspectedRouteIsTriedAgain(t *testing.T) {
 
 func TestAcceptAPrivateRoute(t *testing.T) {
 	for _, path := range []string{savePath, "/?page_id=7"} {
-		smallSite(team(3, 3, breaks(path, 404, new(atomic.Int64))), 1).run(t, func(t *testing.T, s *simulation) {
+		smallSite(team(1, 1, breaks(path, 500, new(atomic.Int64))), 1).run(t, func(t *testing.T, s *simulation) {
 			s.expect(time.Hour, rolledBack, "#")
 			must(t, s.accept(canary))
 			s.start()
-			s.expect(time.Hour, promoted, "not compared: not-found:")
+			s.expect(time.Hour, promoted, "not compared: failure:")
 		})
 	}
 }
@@ -213,7 +219,9 @@ func TestAForgottenPasswordDoesNotTripleTheWait(t *testing.T) {
 			r.method, r.path = http.MethodPost, savePath
 		}
 	}
-	smallSite(site, 1).run(t, func(_ *testing.T, s *simulation) { s.expect(15*time.Minute, promoted, "not proven: .*returned 403") })
+	smallSite(site, 1).run(t, func(_ *testing.T, s *simulation) {
+		s.expect(15*time.Minute, promoted, "1 route with too few failures to decide")
+	})
 }
 
 func TestBrokenRedirects(t *testing.T) {

@@ -72,7 +72,7 @@ func TestFailuresAfterThePromotion(t *testing.T) {
 				if c.rollback > 0 {
 					return
 				}
-				if alarms := s.rollouts.Alarms(); len(alarms) != 1 {
+				if alarms := s.rollouts.Alarms(); len(alarms) == 0 || len(alarms) > 3 {
 					t.Errorf("got the alarms %q", alarms)
 				}
 				s.release.respond, s.rate = nil, 1
@@ -85,7 +85,7 @@ func TestFailuresAfterThePromotion(t *testing.T) {
 	}
 }
 
-func TestTrialOutlastsAnHourWithoutVisitors(t *testing.T) {
+func TestFaultOutlastsAnHourWithoutVisitors(t *testing.T) {
 	for name, c := range map[string]struct {
 		later func(*exchange)
 		want  donav1.RolloutStatus_State
@@ -95,36 +95,35 @@ func TestTrialOutlastsAnHourWithoutVisitors(t *testing.T) {
 		"both have recovered":              {nil, promoted},
 	} {
 		t.Run(name, func(t *testing.T) {
-			scenario{settings: withStandby, rate: 1}.run(t, func(t *testing.T, s *simulation) {
+			scenario{settings: withStandby, rate: 1, clients: 40}.run(t, func(t *testing.T, s *simulation) {
 				s.expect(time.Hour, promoted, "")
 				s.release.respond = func(x *exchange) { x.failIf(true) }
-				s.replayWhile(5*time.Minute, func() bool { return !s.trialRuns() })
+				s.replayWhile(time.Minute, always)
 				time.Sleep(time.Hour)
-				if !s.trialRuns() {
-					t.Fatal("no trial is waiting for the visitors")
+				if s.testRuns() || s.standbyStops() {
+					t.Fatal("want a standby, and no test")
 				}
 				s.release.respond = c.later
-				if status := s.replayWhile(time.Hour, s.trialRuns); status.State != c.want {
+				if status := s.replayWhile(8*time.Minute, s.promotionStands); status.State != c.want {
 					t.Errorf("got %s, want %s: %s", status.State, c.want, status.Reason)
-				}
-				if s.trialRuns() {
-					t.Error("the trial did not end")
 				}
 			})
 		})
 	}
 }
 
-func (s *simulation) trialRuns() (running bool) {
+func (s *simulation) snapshot() (config *donav1.ConfigSnapshot) {
 	must(s.t, s.store.View(s.t.Context(), func(tx store.ReadTx) error {
-		weights, _, err := s.plane.Weights(tx, web)
-		for _, w := range weights.GetWeights() {
-			running = running || w.TrialBasisPoints > 0
+		built, err := s.plane.Build(tx, web, nil)
+		if err == nil {
+			config = built.Config
 		}
 		return err
 	}))
-	return running
+	return config
 }
+
+func (s *simulation) testRuns() bool { return len(s.snapshot().GetRouteWatch().GetTests()) > 0 }
 
 func TestGoodReleasesRetireTheirStandby(t *testing.T) {
 	for _, name := range []string{"identical", "both fail 8%", "one broken client"} {

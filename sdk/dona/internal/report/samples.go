@@ -26,7 +26,7 @@ type Sample struct {
 	Pinned, Empty, ForeignAsset, Trial                  bool
 	Missing, GraphQLErrors, PageWithoutSticky, OpenPage bool
 	AnonymousRead, WorksOnStable, WorkedForClient       bool
-	Credentials, Test, Uncounted                        bool
+	Credentials, Test, Uncounted, SharedRoute           bool
 }
 
 // sampledCall is a call that is reported individually.
@@ -71,11 +71,14 @@ func (s Sample) proto() *donav1.CallSample {
 		OpenPage: s.OpenPage, Query: s.Query, Redirect: s.Redirect, RedirectRoute: s.RedirectRoute,
 		AnonymousRead: s.AnonymousRead, WorksOnStable: s.WorksOnStable, WorkedForClient: s.WorkedForClient,
 		Handler: s.Handler, Operation: s.Operation, Network: s.Network, Standing: s.Standing,
-		Credentials: s.Credentials, Test: s.Test, Uncounted: s.Uncounted,
+		Credentials: s.Credentials, Test: s.Test, Uncounted: s.Uncounted, SharedRoute: s.SharedRoute,
 	}
 }
 
 // Symptom classifies a sampled call as the hosts do.
 func (s Sample) Symptom(code string, failed bool) classify.Symptom {
+	if !failed && classify.SubmitsForm(s.Route, s.Redirect) {
+		return classify.None
+	}
 	return classify.Call(&donav1.CallOutcome{Code: code, Sample: s.proto()}, failed)
 }

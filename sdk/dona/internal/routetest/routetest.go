@@ -23,10 +23,15 @@ const (
 	maxTests          = 64
 )
 
-// Page is a route with the hash of its query and handler.
+// Page has those fields of donav1.CallSample.
 type Page struct {
-	Route string
-	Query uint32
+	Route          string
+	Query, Handler uint32
+}
+
+// Accepted reports whether a list of differences covers a symptom of the page.
+func (p Page) Accepted(differences []string, s classify.Symptom) bool {
+	return classify.CoversSample(differences, s, &donav1.CallSample{Route: p.Route, Query: p.Query, Handler: p.Handler})
 }
 
 // Failure is a response with a symptom.
@@ -111,7 +116,8 @@ func (f *Failures) testOf(tests []*donav1.RouteTest, failure Failure, now time.T
 		case old.count >= stopFailures && now.Sub(old.latest) < retryTime:
 		case t.Variant != failure.Variant, t.OnlyReturning && !failure.Returning:
 		case t.Route != 0 && t.Route != classify.Hash(failure.Page.Route):
-		case t.Query != 0 && t.Query != max(failure.Page.Query, classify.NoQuery):
+		case t.Query != 0 && t.Query != max(failure.Page.Query+failure.Page.Handler, classify.NoQuery):
+		case failure.Page.Accepted(t.Accepted, failure.Symptom):
 		case t.Symptom == failure.Symptom.String(), slices.Contains(t.Statuses, failure.Status):
 			return t
 		}
