@@ -33,16 +33,16 @@ rollout:
   accept: ["not-found:GET /offers"]
 `
 
-// storeBake promotes a version whose removed page is on the accept list. Its bake then waits for a
-// visitor to post a comment. The returned function checks the list, and that the bake continues.
-func (d *deployment) storeBake(released version) (check func()) {
+// startBake promotes a version that fails at one path, and whose removed page is on the accept list.
+// Its bake then waits for a visitor to post a comment.
+func (d *deployment) startBake(released version, brokenPath string) (proxy string) {
 	t := d.t
 	d.enroll("--service blog", "blog")
 	d.retry("apply -f", d.Write("blog.yaml", blogFile))
 	d.servePages(released, "blog", "v1", nil)
 	d.awaitEndpoints("blog", 1)
 	d.dona("rollout watch blog --variant v1")
-	proxy := d.Address()
+	proxy = d.Address()
 	d.start(released.program("dona"), "proxy", "--identity", d.Path("blog"), "--service", "blog", "--listen", proxy)
 	awaitVariant(t, proxy, page("v1"))
 	for range 10 { // a route is usual once the host has had reports of it in two different seconds
@@ -50,17 +50,27 @@ func (d *deployment) storeBake(released version) (check func()) {
 		time.Sleep(time.Second)
 	}
 
-	status := func() *donav1.StatusReply { return query(d, &donav1.StatusReply{}, "status blog") }
-	d.servePages(released, "blog", "v2", map[string]int{"/offers": http.StatusNotFound, "/broken": http.StatusInternalServerError})
+	d.servePages(released, "blog", "v2", map[string]int{"/offers": http.StatusNotFound, brokenPath: http.StatusInternalServerError})
 	systest.Within(t, 2*patience, func() error {
 		sendRequests(t, proxy, 20)
-		if rollout := status().GetRollout(); !awaitsComment(rollout.GetBake()) {
+		if rollout := d.blogStatus().GetRollout(); !awaitsComment(rollout.GetBake()) {
 			return fmt.Errorf("no bake is waiting for a comment: %v", rollout)
 		}
 		return nil
 	})
+	return proxy
+}
+
+func (d *deployment) blogStatus() *donav1.StatusReply {
+	return query(d, &donav1.StatusReply{}, "status blog")
+}
+
+// storeBake starts a bake. The returned function checks its accept list, and that it continues.
+func (d *deployment) storeBake(released version) (check func()) {
+	t := d.t
+	proxy := d.startBake(released, "/broken")
 	records := func() map[string]proto.Message {
-		got := status()
+		got := d.blogStatus()
 		bake := got.GetRollout().GetBake()
 		return map[string]proto.Message{
 			"bake":          &donav1.BakeStatus{Variant: bake.GetVariant(), Fallback: bake.GetFallback(), DeadlineUnix: bake.GetDeadlineUnix()},
@@ -74,17 +84,17 @@ func (d *deployment) storeBake(released version) (check func()) {
 		d.awaitEndpoints("blog", 2)
 		d.expectRecords(records(), before)
 		d.dona("diff -f blog.yaml") // fails if anything would change
-		if got := status().GetConfig().GetRehearsal().GetBake().GetAccepted(); !slices.Equal(got, []string{"not-found:GET /offers"}) {
+		if got := d.blogStatus().GetConfig().GetRehearsal().GetBake().GetAccepted(); !slices.Equal(got, []string{"not-found:GET /offers"}) {
 			t.Errorf("the bake accepts %q", got)
 		}
-		if bake := status().GetRollout().GetBake(); !awaitsComment(bake) {
+		if bake := d.blogStatus().GetRollout().GetBake(); !awaitsComment(bake) {
 			t.Errorf("the bake no longer waits for a comment: %v", bake)
 		}
 		awaitVariant(t, proxy, page("v2"))
 		systest.Within(t, 2*patience, func() error {
 			sendRequests(t, proxy, 1)
 			postComment(t, proxy)
-			if bake := status().GetRollout().GetBake(); bake == nil || bake.GetUnproven() != "" {
+			if bake := d.blogStatus().GetRollout().GetBake(); bake == nil || bake.GetUnproven() != "" {
 				return fmt.Errorf("want a proven version with a fallback, got %v", bake)
 			}
 			return nil
@@ -95,6 +105,50 @@ func (d *deployment) storeBake(released version) (check func()) {
 			return string(body) == page("v1")
 		})
 	}
+}
+
+// After three failed writes in a bake, 0.6.0 gives the fallback a turn with all traffic. The current
+// host must return the traffic to the promoted version, through the proxy that is still running.
+func TestUpgradeDuringTurn(t *testing.T) {
+	hasTurns := func(v version) bool { return v.name == "0.6.0" }
+	eachReleaseIf(t, hasTurns, func(t *testing.T, released version) {
+		d := newDeployment(t, released, "embedded")
+		d.startHost(released)
+		proxy := d.startBake(released, "/comments")
+		awaitVariant(t, proxy, page("v2"))
+		for range 3 {
+			time.Sleep(2 * time.Second)
+			postComment(t, proxy)
+		}
+		awaitVariant(t, proxy, page("v1"))
+		before := d.blogStatus().GetRollout()
+		d.stopHost()
+		awaitVariant(t, proxy, page("v1"))
+
+		d.cli = current
+		d.startHost(current)
+		d.dona("store check")
+		d.awaitEndpoints("blog", 2)
+		awaitVariant(t, proxy, page("v2"))
+		for range 10 { // the stored failures must not move the traffic again
+			time.Sleep(time.Second)
+			body, err := get(http.DefaultClient, "http://"+proxy)
+			must(t, err)
+			if string(body) != page("v2") {
+				t.Fatalf("the traffic has left v2: %s", body)
+			}
+		}
+		after := d.blogStatus().GetRollout()
+		if after.GetId() != before.GetId() || after.GetState() != donav1.RolloutStatus_STATE_PROMOTED {
+			t.Errorf("the promotion no longer stands: %v", after)
+		}
+		bake := after.GetBake()
+		if bake.GetFallback() != "v1" || bake.GetDeadlineUnix() != before.GetBake().GetDeadlineUnix() || !awaitsComment(bake) {
+			t.Errorf("the bake has changed from %v to %v", before.GetBake(), bake)
+		}
+		d.dona("rollout rollback blog --to v1")
+		awaitVariant(t, proxy, page("v1"))
+	})
 }
 
 func awaitsComment(bake *donav1.BakeStatus) bool {

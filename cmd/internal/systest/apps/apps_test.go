@@ -61,6 +61,7 @@ func install(t *testing.T, packages string) string {
 func TestJobs(t *testing.T) {
 	requireTarget(t)
 	fmt.Println("job Bake", django.name)
+	fmt.Println("job Decision", django.name)
 	fmt.Println("job TwoTabs", nextjs.name)
 	for _, app := range applications {
 		fmt.Println("job Releases", app.name)

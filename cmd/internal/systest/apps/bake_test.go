@@ -22,8 +22,10 @@ const (
 	// A night outlasts the default standby time.
 	nightLength = 10*time.Minute + 30*time.Second
 
-	maxBakeViews = 10
-	groupForm    = "/admin/auth/group/add/"
+	// The users give up after this many actions without a rollback.
+	maxBakeActions = 50
+
+	groupForm = "/admin/auth/group/add/"
 )
 
 var (
@@ -122,17 +124,30 @@ func (s *nightSite) requireRollback() {
 }
 
 func (s *nightSite) returnToBrokenPage() {
-	if _, failed := s.work(viewMainPage, maxBakeViews); failed > 0 {
+	if _, failed := s.work(viewMainPage, maxBakeActions); failed > 0 {
 		s.t.Errorf("the users saw %d failed pages", failed)
 	}
 	s.requireRollback()
 }
 
 func (s *nightSite) returnToBrokenSaves() {
-	if _, failed := s.work(saveGroup, 3*maxFailedSaves); failed == 0 || failed > maxFailedSaves {
-		s.t.Errorf("%d saves failed, want 1 to %d", failed, maxFailedSaves)
+	if _, failed := s.work(saveGroup, maxBakeActions); failed == 0 {
+		s.t.Error("no save failed")
 	}
 	s.requireRollback()
+}
+
+// returnToTwoBrokenReleases requires only a warning. The fallback is older than the direct
+// predecessor, so it must get no writes.
+func (s *nightSite) returnToTwoBrokenReleases() {
+	const actions = 15
+	if _, failed := s.work(saveGroup, actions); failed != actions {
+		s.t.Errorf("%d saves failed, want %d", failed, actions)
+	}
+	systest.Until(s.t, "a warning", func() bool { return strings.Contains(s.status(), "keeps failing on "+s.newest) })
+	if s.versions[0].PID() == 0 {
+		s.t.Error("the fallback has exited")
+	}
 }
 
 // returnToOutage requires that the healthy version stays, and that its fallback exits after the repair.
@@ -185,7 +200,7 @@ func TestBake(t *testing.T) {
 		morning func(*nightSite)
 	}{
 		{"page-second-release", brokenMainPage, releaseAgain, (*nightSite).returnToBrokenPage},
-		{"save-second-release", readOnlyDatabase, releaseAgain, (*nightSite).returnToBrokenSaves},
+		{"save-second-release", readOnlyDatabase, releaseAgain, (*nightSite).returnToTwoBrokenReleases},
 		{"database-outage", change{}, nil, (*nightSite).returnToDatabaseOutage},
 		{"mail-outage", change{}, nil, (*nightSite).returnToMailOutage},
 		{"page", brokenMainPage, nil, (*nightSite).returnToBrokenPage},

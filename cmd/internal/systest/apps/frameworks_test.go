@@ -35,9 +35,9 @@ var nextjs = application{
 			name: "action-throws",
 			env:  "INBOX=missing/inbox.txt",
 			usage: &usage{
-				users:       append(times(2, submit("/contact", interactive)), times(4, readShop)...),
-				pace:        humanPace,
-				maxFailures: maxFailedSaves,
+				users:  append(times(2, submit("/contact", interactive)), times(4, readShop)...),
+				pace:   humanPace,
+				writes: true,
 			},
 		},
 		{

@@ -15,8 +15,6 @@ const (
 	dokuwikiPackages  = "debian dokuwiki libjs-jquery libjs-jquery-cookie libjs-jquery-ui php-phpseclib"
 
 	servePHP = `exec "$TESTDATA/php/php" -S 127.0.0.1:$PORT -t public`
-
-	maxFailedSaves = 6
 )
 
 var (
@@ -71,7 +69,7 @@ func wordpressWithQueries() application {
 
 func threeEditors(pace time.Duration) *usage {
 	users := append(times(3, editPost), readBlog, readBlog)
-	return &usage{arrive: wordpressLogin, users: users, pace: pace, maxFailures: maxFailedSaves}
+	return &usage{arrive: wordpressLogin, users: users, pace: pace, writes: true}
 }
 
 func wordpressLogin(v *visitor) error {

@@ -20,6 +20,8 @@ type exchange struct {
 	accept string     // a page by default
 	status int        // 200 by default
 	text   string     // a part of the body
+
+	referrer string // the path of the page that makes the request, if any
 }
 
 func (e exchange) request(v *visitor) (*http.Request, error) {
@@ -29,6 +31,9 @@ func (e exchange) request(v *visitor) (*http.Request, error) {
 		method = http.MethodPost
 		header.Set("Content-Type", "application/x-www-form-urlencoded")
 		header.Set("Origin", v.url(""))
+	}
+	if e.referrer != "" {
+		header.Set("Referer", v.url(e.referrer))
 	}
 	request, err := http.NewRequestWithContext(v.site.t.Context(), method, v.url(e.path), strings.NewReader(e.form.Encode()))
 	if err != nil {

@@ -28,6 +28,9 @@ func readSetupSettings(t *testing.T) (settings setupSettings) {
 
 // startHost starts a host with mTLS. pluginSettings has more keys of plugins, in YAML's flow style.
 func startHost(t *testing.T, pluginSettings string) *systest.Cluster {
-	settings := fmt.Sprintf("plugins: {idle_timeout: %s, %s}", readSetupSettings(t).PluginsIdleTimeout, pluginSettings)
-	return systest.New(t, systest.Programs(t)).StartClusterOn(nil, settings, "host")
+	return systest.New(t, systest.Programs(t)).StartClusterOn(nil, hostSettings(t, pluginSettings), "host")
+}
+
+func hostSettings(t *testing.T, pluginSettings string) string {
+	return fmt.Sprintf("plugins: {idle_timeout: %s, %s}", readSetupSettings(t).PluginsIdleTimeout, pluginSettings)
 }

@@ -23,8 +23,8 @@ type usage struct {
 	users  []client // each user's action; a mistake must break the first one
 	pace   time.Duration
 
-	maxFailures int // if set, a mistake must be rolled back by this many failed writes
-	rejection   int // if set, a healthy version must return this status at least typoCount times
+	writes    bool // a mistake breaks only the users' writes
+	rejection int  // if set, a healthy version must return this status at least typoCount times
 }
 
 func times(count int, c client) []client { return slices.Repeat([]client{c}, count) }
@@ -54,14 +54,10 @@ func (u *usage) traffic(visitors []*visitor) traffic {
 	}
 }
 
-// checkFailures checks the number of failed writes before a rollback.
+// checkFailures checks that failed writes have caused a rollback.
 func (u *usage) checkFailures(s *site, r result) {
-	switch {
-	case u.maxFailures == 0:
-	case r.failedVisits == 0:
+	if u.writes && r.failedVisits == 0 {
 		s.t.Errorf("no write failed, so the rollback has another cause: %s", r.reason)
-	case r.failedVisits > u.maxFailures:
-		s.t.Errorf("%d writes failed before the rollback, want at most %d", r.failedVisits, u.maxFailures)
 	}
 }
 

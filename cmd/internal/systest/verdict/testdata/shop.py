@@ -84,6 +84,8 @@ def sign_in(request):
 
 
 def save(request):
+    if FAULT == "broken-forms":
+        raise RuntimeError(FAULT)
     return redirect("/account")
 
 
@@ -91,6 +93,7 @@ urlpatterns = [
     path("account", account),
     path("sign-in", sign_in),
     path("save", save),
+    path("subscribe", save),
     path("", home),
     path("up", lambda request: HttpResponse("ok")),
     path("products/<int:pk>", product),
