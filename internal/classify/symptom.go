@@ -74,6 +74,9 @@ func ExplicitStatus(status int, success, failure []uint32) Symptom {
 	return Status(status)
 }
 
+// Abandoned is the code of a sample whose client gave up after a long wait.
+const Abandoned = "abandoned"
+
 // Code classifies a reported HTTP status, or a gRPC code that does not count as a failure.
 func Code(code string) Symptom {
 	switch code {

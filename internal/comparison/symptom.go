@@ -30,7 +30,7 @@ func difference(s classify.Symptom, route string) string {
 	return s.String() + ":" + route
 }
 
-// Migration is a difference without a symptom. Accepting it turns off the standby trial and the
+// Migration is a difference without a symptom. Accepting it turns off the tests and the
 // fallback of a release, because the previous version does not suit the migrated data.
 const Migration = "migration"
 

@@ -78,10 +78,11 @@ func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Find
 	if f.Level != Corroborated || s == classify.Slow {
 		return f
 	}
-	f.testFrom = time.Unix(witnesses.oldFailsToo(), 0).Add(testPeriod)
+	oldFailed := witnesses.from(theirRun.start).oldFailsToo()
+	f.testFrom = time.Unix(oldFailed, 0).Add(testPeriod)
 	f.TestUntil = f.Latest.Truncate(testPeriod).Add(2 * testPeriod)
 	immediate := f.NeverWorked && (s != classify.Failure || isApplicationError(f.Code))
-	if witnesses.oldFailsToo() == 0 && witnesses.proves(theirRun.start, immediate) {
+	if oldFailed == 0 && witnesses.proves(theirRun.start, immediate) {
 		f.Level = Proven
 	}
 	return f

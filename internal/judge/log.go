@@ -233,7 +233,7 @@ func (l *log) noteFailure(o Outcome) {
 // noteUser stores the route's name once enough clients have used it, because a path that few know
 // may be private.
 func (l *log) noteUser(o Outcome, person uint32, required int) {
-	if l.Route == 0 || l.Public {
+	if l.Route == 0 || len(l.Users) >= required {
 		return
 	}
 	if !slices.Contains(l.Users, person) {
@@ -241,12 +241,12 @@ func (l *log) noteUser(o Outcome, person uint32, required int) {
 	}
 	route := o.Sample.GetRoute()
 	method := classify.Method(route)
-	l.Public = len(l.Users) >= required || o.Sample.GetSharedRoute()
+	l.Public = l.Public || len(l.Users) >= required || o.Sample.GetSharedRoute()
 	l.Name = classify.PrivateRoute(method, l.Route)
 	if l.Public || route == method+" /" {
 		l.Name = route
 	}
-	if l.Public && l.Query != 0 {
+	if len(l.Users) >= required && l.Query != 0 { // a client chooses this name freely
 		l.Operation = classify.OperationName(o.Sample.GetOperation())
 	}
 }

@@ -19,6 +19,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+// A request that its client gave up on has failed if it took hangFactor times as long as usual.
+const hangFactor = 10
+
 // Outcome is one sampled call.
 type Outcome struct {
 	Old      bool // an earlier version served it
@@ -46,7 +49,10 @@ func (o Outcome) submitsForm() bool {
 }
 
 // meaningless reports whether the outcome says nothing about the version that served it.
-func (o Outcome) meaningless() bool {
+func (o Outcome) meaningless(usual row) bool {
+	if o.Code == classify.Abandoned { // clients also give up on long polls
+		return usual.median() == 0 || o.Latency < hangFactor*usual.median()
+	}
 	rateLimited := o.Code == "429" && o.Symptom != classify.Failure
 	unknownTarget := o.Symptom == classify.Redirect && o.Sample.GetRedirect() == 0 // from a caller up to 0.5.0
 	noPage := o.Sample.GetRoute() == "" || o.Sample.GetForeignAsset()

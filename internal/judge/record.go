@@ -55,7 +55,7 @@ func (r *Record) Flush() {
 
 // Learn adds an outcome to what is usual for a service, while no version is being evaluated.
 func Learn(usual *[]byte, o Outcome) {
-	if t := (*table)(usual); !o.meaningless() {
+	if t := (*table)(usual); !o.meaningless(t.of(o.page())) {
 		o.Symptom = symptomOf(o, t.of(o.page()))
 		t.addUsual(o)
 	}
@@ -100,7 +100,7 @@ type Note struct {
 
 // Add records an outcome.
 func (r *Record) Add(o Outcome) (note Note) {
-	if o.meaningless() {
+	if o.meaningless(r.usual.of(o.page())) {
 		return note
 	}
 	if !o.Old && r.stored.FirstUnix == 0 {
@@ -176,7 +176,8 @@ func (r *Record) entryOf(o Outcome) entry {
 	notReady := o.Symptom == classify.Failure && r.isCold(o) && !isApplicationError(o.Code)
 	set(onOld, o.Old)
 	set(fromTest, o.Old && o.Sample.GetTest())
-	set(inconclusive, !o.Old && (notReady || o.Sample.GetUncounted()))
+	mayBeOldTab := o.Sample.GetUncounted() && o.Code != classify.Abandoned
+	set(inconclusive, !o.Old && (notReady || mayBeOldTab))
 	set(olderCaller, o.Sample.GetStanding() == donav1.ClientStanding_CLIENT_STANDING_UNSPECIFIED)
 	if e.person == 0 {
 		r.stored.CallsWithoutUnit++

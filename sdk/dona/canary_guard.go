@@ -48,7 +48,7 @@ func (s *Service) routeBy(normal *state) {
 	config := s.held.snapshot.Config()
 	normal.silent, normal.monitoring = silentIDs(config), monitoringOf(config.Weights)
 	s.ingress.Store(newIngressSettings(config, normal.program))
-	s.logSuspectedRoutes(config.RouteWatch)
+	s.followWatch(config.RouteWatch)
 	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {

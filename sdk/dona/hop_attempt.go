@@ -235,6 +235,9 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	case a.purpose.Allows(purpose.ReportOutcome):
 		sample := a.sample(how == flight.Completed)
 		a.noteForTests(result, sample)
+		if a.hung(result) {
+			a.reportUncounted(result, sample)
+		}
 		a.report(result, sample)
 	case a.purpose == purpose.Opinion:
 		if a.resp != nil && result.Class != flight.Failed { // a copy's body may be left unread
@@ -243,6 +246,7 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 		sample := a.sample(how == flight.Completed)
 		a.noteForTests(result, sample)
 		a.reportUncounted(result, sample)
+		a.pick.Cancel()
 	default:
 		a.pick.Cancel()
 	}

@@ -84,7 +84,7 @@ func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
 		alike := listed || symptom.String() == h.test.Symptom && sample.Redirect != classify.ToOtherSite
 		h.service.failures.NoteResult(h.test, alike || symptom <= classify.NotFound, time.Now())
 		return
-	case sample.Test, result.Class == flight.Abandoned:
+	case sample.Test, result.Class == flight.Abandoned && !a.hung(result):
 		return
 	case a.foreignAction(), isDeliberate(a.resp):
 		return
@@ -114,8 +114,9 @@ func (s *Service) testsOnlyReads() bool {
 	return s.current.Load().trial != nil || slices.ContainsFunc(s.ingress.Load().watch.GetTests(), noWrites)
 }
 
-// logSuspectedRoutes names the routes of which the hosts keep only a hash.
-func (s *Service) logSuspectedRoutes(watch *donav1.RouteWatch) {
+// followWatch forgets the tests that have ended, and names the routes of which the hosts keep only a hash.
+func (s *Service) followWatch(watch *donav1.RouteWatch) {
+	s.failures.Retain(watch.GetTests())
 	for _, route := range s.failures.NewlyNamed(watch.GetUnnamedRoutes()) {
 		hash := classify.PrivateRoute(classify.Method(route), classify.Hash(route))
 		s.client.opts.log.Warn("a route looks worse on the new version", "service", s.name, "route", route, "reported_as", hash)

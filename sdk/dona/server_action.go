@@ -76,6 +76,7 @@ func (a *attempt) reportForeignAction(result flight.Result, sample report.Sample
 		a.pick.Cancel()
 	case v.action == nil: // it cannot be repeated, so it is only worth a warning
 		a.reportUncounted(result, sample)
+		a.pick.Cancel()
 	case v.search == notSearched:
 		v.held = &heldMiss{a.pick, result, sample}
 	default:

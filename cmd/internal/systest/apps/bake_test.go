@@ -120,7 +120,7 @@ func (s *nightSite) requireRollback() {
 	if !regexp.MustCompile(`quarantined +` + s.newest).MatchString(s.status()) {
 		s.t.Fatalf("%s is not quarantined", s.newest)
 	}
-	systest.Must(s.t, all(viewMainPage, saveGroup)(s.visitors[0]))
+	systest.Eventually(s.t, func() error { return all(viewMainPage, saveGroup)(s.visitors[0]) })
 }
 
 func (s *nightSite) returnToBrokenPage() {

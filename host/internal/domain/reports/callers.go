@@ -52,6 +52,10 @@ func (s *reportedService) seen(r *report, items *serviceItems, kept stats) calle
 	if len(calls) > 0 {
 		caller = calls[0].CallerService
 	}
+	uncounted := func(call *donav1.CallOutcome) bool { return call.GetSample().GetUncounted() }
+	if slices.ContainsFunc(kept.calls, uncounted) { // a copy's success must not hide an outage
+		kept.calls = slices.DeleteFunc(slices.Clone(kept.calls), uncounted)
+	}
 	return callers.Report{
 		Service: items.service, ID: r.by.Name(r.id), Caller: caller, Ignored: (caller != "" || len(calls) > 0) && !s.countsCaller(caller),
 		Calls: kept.calls, Abandoned: kept.abandoned, Applied: items.applied, Unroutable: items.problems.GetUnroutable(),

@@ -48,7 +48,10 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 		Requests: a.Requests, Clients: a.Clients, Compared: in.Plan.Limit.minimum() - lacking,
 	}
 	bothServe := !in.starvesStable() && !in.Fleet.StableDown && in.Fleet.CanaryEndpoints > 0
-	if !bothServe || in.hasSharedFault() || last.GetNumber() >= maxDraws {
+	// Only a request to the canary shows whether it shares stable's outage, or is the fix.
+	untriedFix := in.Traffic.sharedOutage() && len(in.Traffic.CanaryRecent) == 0 && in.Share > 0
+	holds := in.Pause.GetActive() || !untriedFix && in.hasSharedFault()
+	if !bothServe || holds || last.GetNumber() >= maxDraws {
 		return next, ""
 	}
 	gate := checks[in.Plan.ComparisonQuery()]
@@ -61,7 +64,7 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 		reason = gate.Detail
 	case inDoubt && waits && sameClients, a.Untestable && waits && sameClients:
 		reason = gate.Detail
-	case noProgress && waits, untried && waits:
+	case untriedFix && sameClients, noProgress && waits, untried && waits:
 		reason = "all active clients were on the same variant"
 	default:
 		return next, ""

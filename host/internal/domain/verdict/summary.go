@@ -52,7 +52,14 @@ func worstRoutes(c *donav1.Comparison) map[string]string {
 }
 
 func mostlyFailed(t *donav1.ComparedTraffic) bool {
-	canary := failuresOf(t.GetCanary()).Value()
+	failures := failuresOf(t.GetCanary())
+	for _, count := range t.GetCanary().GetSymptoms() {
+		if count.GetSymptom() == classify.Failure.String() { // one client must not delay a release
+			failures.Bad -= count.GetRepeatedRequests()
+			failures.Total -= count.GetRepeatedRequests()
+		}
+	}
+	canary := failures.Value()
 	return canary > 0.5 && canary >= 2*failuresOf(t.GetStable()).Value()
 }
 

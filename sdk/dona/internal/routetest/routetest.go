@@ -4,6 +4,7 @@
 package routetest
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -20,7 +21,6 @@ const (
 
 	maxFailures       = 256
 	maxClientFailures = 8
-	maxTests          = 64
 )
 
 // Page has those fields of donav1.CallSample.
@@ -95,10 +95,19 @@ func (f *Failures) NoteResult(t *donav1.RouteTest, failed bool, now time.Time) {
 		delete(f.onOld, keyOf(t))
 		return
 	}
-	if f.onOld == nil || len(f.onOld) >= maxTests {
+	if f.onOld == nil {
 		f.onOld = map[testKey]oldFailures{}
 	}
 	f.onOld[keyOf(t)] = oldFailures{count: f.onOld[keyOf(t)].count + 1, latest: now}
+}
+
+// Retain forgets the results of all other tests, so that an earlier outage does not delay a new one.
+func (f *Failures) Retain(tests []*donav1.RouteTest) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.onOld, func(key testKey, _ oldFailures) bool {
+		return !slices.ContainsFunc(tests, func(t *donav1.RouteTest) bool { return keyOf(t) == key })
+	})
 }
 
 // TestOf returns the running test that applies to a failure, or nil.
