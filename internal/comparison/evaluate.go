@@ -122,7 +122,8 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Suspected = true
 		a.Failing = a.Failing || route.GetRecent()
 		a.Corroborated = a.Corroborated || corroborated
-		a.Untestable = a.Untestable || corroborated && (route.GetOlderCallers() || route.GetSymptom() == classify.Slow.String())
+		noTest := route.GetOlderCallers() || route.GetSymptom() == classify.Slow.String()
+		a.Untestable = a.Untestable || corroborated && noTest
 	}
 	if route := decisiveRoute(c, f); route != nil {
 		a.Difference = difference(classify.ParseSymptom(route.GetSymptom()), route.GetRoute())

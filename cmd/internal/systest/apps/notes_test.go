@@ -28,8 +28,8 @@ var notes = application{
 	name:    "notes",
 	old:     django.new,
 	new:     django.new,
-	prepare: `python notes.py`,
-	serve:   `exec gunicorn --threads 4 --bind 127.0.0.1:$PORT notes`,
+	prepare: `python notebook.py`,
+	serve:   `exec gunicorn --threads 4 --bind 127.0.0.1:$PORT notebook`,
 	visit:   read("/", "Welcome"),
 }
 

@@ -58,13 +58,15 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	waits := gate.Verdict == Missing && in.gathersEvidence() && in.TimeLeft == 0
 	sameClients := a.Clients < manyClients && 4*a.Clients < 4*last.GetClients()+requests
 	inDoubt := a.Recurring && (a.Concern == comparison.Likely || last.GetNumber() < maxDoubtDraws)
+	unsettled := inDoubt || a.Untestable
 	noProgress := lacking > 0 && next.Compared == last.GetCompared() && last.GetCheckedMs() >= units.ToMS(in.StepStarted)
+	oneSided := (noProgress || untried) && waits
 	switch {
 	case a.Concern == comparison.Widespread && (waits || sameClients):
 		reason = gate.Detail
-	case inDoubt && waits && sameClients, a.Untestable && waits && sameClients:
+	case unsettled && waits && sameClients:
 		reason = gate.Detail
-	case untriedFix && sameClients, noProgress && waits, untried && waits:
+	case oneSided, untriedFix && sameClients:
 		reason = "all active clients were on the same variant"
 	default:
 		return next, ""

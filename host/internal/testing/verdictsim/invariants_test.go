@@ -137,7 +137,10 @@ func TestWritesGoOnlyToThePredecessor(t *testing.T) {
 
 func TestTrafficReturnsOnceIfTheOldVersionIsWorse(t *testing.T) {
 	baking(t, func(t *testing.T, s *simulation, _ int) {
-		s.release.respond = func(x *exchange) { x.failIf(x.canary && x.path == "/board" || !x.canary && x.path == savePath) }
+		s.release.respond = func(x *exchange) {
+			x.failIf(x.canary && x.path == "/board")
+			x.failIf(!x.canary && x.path == savePath)
+		}
 		s.expectReturn(20*time.Minute, canary, "GET /board failed")
 		s.sendTraffic(15*time.Minute, always)
 		status, variant := s.request(1, savePath)

@@ -1,4 +1,5 @@
-"""A team's notebook behind a login. BUILD selects a version; running this file migrates the database."""
+"""A team's notebook behind a login. BUILD selects a version; running this file migrates
+the database."""
 import os
 import time
 from collections import Counter
