@@ -67,7 +67,7 @@ func TestVerdicts(t *testing.T) {
 		"no endpoint":      {func(h *history) { h.respond(10*second, 11*second, 503, "") }, "Availability: proxy returned 503"},
 		"its quarantine was lost": {func(h *history) {
 			h.weightsReplaced = 9 * second
-			h.respond(10*second, 11*second, 200, "web-old")
+			h.requests = append(h.requests, request{span: span{10 * second, 11 * second}, caller: "proxy", service: "web", status: 200, body: "web-old"})
 		}, ""},
 		"its weight is still 0": {func(h *history) {
 			h.weightsReplaced = 20 * second
