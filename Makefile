@@ -195,6 +195,7 @@ test-guides: dist-quick ## follow the website and Kubernetes guides with real si
 	@GO='$(GO)' .ci/apps guides
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
+# It also downloads the Go modules then, because a download can time out in its low-priority steps.
 TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
   $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS))
 
@@ -202,6 +203,7 @@ TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter t
 tools: ## install the servers and clients that the long tests use, where possible
 	@.ci/install $(TEST_TOOLS) $(TARGET_TOOLS) || [ -z "$${CI:-}" ]
 	@$(MAKE) --silent $(UI_DEPS) || [ -z "$${CI:-}" ]
+	@$(if $(TARGETS),for module in . cmd/dona-kube .ci/dist; do $(GO) -C $$module mod download || true; done)
 
 .PHONY: fuzz-short
 fuzz-short: ## run each fuzz target for 20 seconds
