@@ -155,6 +155,7 @@ func checkEndpoint(b *donav1.EndpointHeartbeat) error {
 		{"release_id", checkRelease(b)},
 		{"rehearse_url", safepath.CheckSite(b.RehearseUrl)},
 		{"explore", explore.CheckMode(b.Explore)},
+		{"explore_pages", explore.CheckPages(b.ExplorePages)},
 		{"bake_seconds", comparison.CheckBake(time.Duration(b.GetBakeSeconds()) * time.Second)},
 	} {
 		if err := refusal.Check(c.field, c.err); err != nil {

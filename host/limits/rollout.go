@@ -91,6 +91,9 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "links also rehearses the pages that stable links to, and browser also opens them in Chromium; both imply --rehearse",
 		Description: "links also rehearses the pages that stable links to, and browser also opens them in Chromium. Both imply rehearse. Default: the value that dona run last gave, or none.",
 	}, {
+		Field: "explore_pages", Key: "explore_pages", Value: &r.ExplorePages, Max: explore.MaxPages, Default: strconv.Itoa(explore.DefaultPages),
+		Description: "How many pages links and sitemaps may add to the rehearsal. Default: the value that dona run last gave, or %s.",
+	}, {
 		Field: "explore_login", Key: "explore_login", Value: &r.ExploreLogin, Safeguard: true,
 		Description: "A test account, with which the rehearsal also opens rehearse_paths. Its password is the host's secret plugins.analysis.dona-rehearsal.secrets.SERVICE.",
 	}, {

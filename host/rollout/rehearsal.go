@@ -70,13 +70,15 @@ func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav
 		spec.RehearsePaths = union(spec.RehearsePaths, template.GetRehearsePaths())
 		spec.RehearseExclude = union(spec.RehearseExclude, template.GetRehearseExclude())
 		spec.Explore = cmp.Or(spec.Explore, template.GetExplore())
+		spec.ExplorePages = cmp.Or(spec.ExplorePages, template.GetExplorePages())
 	}
 	list, listErr := pages.List(tx, service, spec)
 	accepted, acceptedErr := rollouts.Accepted(tx, service, spec.CanaryVariant)
-	registered, exploreErr := pages.RegisteredExplore(tx, service)
+	mode, limit, exploreErr := pages.RegisteredExplore(tx, service)
 	in := settings.Input(spec, list, accepted)
 	in.SuccessStatuses, in.FailureStatuses = limits.HTTPStatuses(spec.SuccessStatuses), limits.HTTPStatuses(spec.FailureStatuses)
-	in.Explore = cmp.Or(in.Explore, registered)
+	in.Explore = cmp.Or(in.Explore, mode)
+	in.ExplorePages = cmp.Or(in.ExplorePages, limit)
 	return in, cmp.Or(listErr, acceptedErr, exploreErr)
 }
 

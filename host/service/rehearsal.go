@@ -88,7 +88,7 @@ func (p *Plane) defaultToRehearsal(tx store.Tx, lease *statev1.Lease, beat *dona
 		return nil
 	}
 	if !beat.Reconnected { // or an older version would restore its setting after a restart of the host
-		if err := pages.SetExplore(tx, lease.Scope, beat.Explore); err != nil {
+		if err := pages.SetExplore(tx, lease.Scope, beat.Explore, beat.ExplorePages); err != nil {
 			return err
 		}
 		if err := p.registerBake(tx, lease.Scope, &template, beat); err != nil {

@@ -1,5 +1,5 @@
-// Package explore defines the settings explore and explore_login of a rollout, which clients, hosts
-// and the rehearsal share.
+// Package explore defines the settings explore, explore_pages and explore_login of a rollout, which
+// clients, hosts and the rehearsal share.
 package explore
 
 import (
@@ -32,6 +32,21 @@ func IsOn(mode string) bool { return mode == Links || mode == Browser }
 func CheckMode(mode string) error {
 	if mode != "" && !slices.Contains(Modes(), mode) {
 		return fmt.Errorf("must be none, links or browser, got %.40q", mode)
+	}
+	return nil
+}
+
+// Values of explore_pages.
+const (
+	DefaultPages   = 40
+	WholeSitePages = 500 // for a new site, and for two local versions
+	MaxPages       = 10_000
+)
+
+// CheckPages validates a value of explore_pages, where 0 selects the default.
+func CheckPages(pages uint32) error {
+	if pages > MaxPages {
+		return fmt.Errorf("must be at most %d, got %d", MaxPages, pages)
 	}
 	return nil
 }

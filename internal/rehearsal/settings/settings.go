@@ -21,7 +21,8 @@ import (
 // Input returns what the rehearsal gets for a rollout's settings, except for their statuses.
 func Input(spec *donav1.StartRolloutRequest, pages []*donav1.Page, accepted []string) *pluginv1.Rehearsal {
 	in := &pluginv1.Rehearsal{
-		Pages: pages, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds, Explore: spec.Explore,
+		Pages: pages, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds,
+		Explore: spec.Explore, ExplorePages: spec.ExplorePages,
 	}
 	if spec.MaxLatencyMs > 0 || spec.MaxLatencyRatio > 0 { // an explicit limit replaces the comparison
 		in.Accepted = append(in.Accepted, classify.Slow.String())

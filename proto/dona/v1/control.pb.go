@@ -1134,7 +1134,9 @@ type EndpointHeartbeat struct {
 	// With rehearse: the service's StartRolloutRequest.explore, unless its settings have one.
 	Explore string `protobuf:"bytes,21,opt,name=explore,proto3" json:"explore,omitempty"`
 	// With rehearse: the service's StartRolloutRequest.bake_seconds, unless its settings have one.
-	BakeSeconds   *uint32 `protobuf:"varint,22,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
+	BakeSeconds *uint32 `protobuf:"varint,22,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
+	// With rehearse: the service's StartRolloutRequest.explore_pages, unless its settings have one.
+	ExplorePages  uint32 `protobuf:"varint,23,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1319,6 +1321,13 @@ func (x *EndpointHeartbeat) GetExplore() string {
 func (x *EndpointHeartbeat) GetBakeSeconds() uint32 {
 	if x != nil && x.BakeSeconds != nil {
 		return *x.BakeSeconds
+	}
+	return 0
+}
+
+func (x *EndpointHeartbeat) GetExplorePages() uint32 {
+	if x != nil {
+		return x.ExplorePages
 	}
 	return 0
 }
@@ -4811,7 +4820,10 @@ type StartRolloutRequest struct {
 	// The longest time for which the replaced variant stays as a fallback, until visitors have used
 	// its successor. It requires rehearse, the compare gate, and auto or standby_seconds. 0 = off.
 	// Absent in a template = the endpoints' value.
-	BakeSeconds   *uint32 `protobuf:"varint,38,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
+	BakeSeconds *uint32 `protobuf:"varint,38,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
+	// With explore: how many pages links and sitemaps may add, at most 10,000.
+	// 0 = the template's value, or else the endpoints', or else 40.
+	ExplorePages  uint32 `protobuf:"varint,39,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5108,6 +5120,13 @@ func (x *StartRolloutRequest) GetExploreLogin() *ExploreLogin {
 func (x *StartRolloutRequest) GetBakeSeconds() uint32 {
 	if x != nil && x.BakeSeconds != nil {
 		return *x.BakeSeconds
+	}
+	return 0
+}
+
+func (x *StartRolloutRequest) GetExplorePages() uint32 {
+	if x != nil {
+		return x.ExplorePages
 	}
 	return 0
 }
@@ -9784,7 +9803,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\x85\x06\n" +
+	"\x05Empty\"\xaa\x06\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -9811,7 +9830,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\brehearse\x18\x13 \x01(\bR\brehearse\x12!\n" +
 	"\frehearse_url\x18\x14 \x01(\tR\vrehearseUrl\x12\x18\n" +
 	"\aexplore\x18\x15 \x01(\tR\aexplore\x12&\n" +
-	"\fbake_seconds\x18\x16 \x01(\rH\x00R\vbakeSeconds\x88\x01\x01\x1a9\n" +
+	"\fbake_seconds\x18\x16 \x01(\rH\x00R\vbakeSeconds\x88\x01\x01\x12#\n" +
+	"\rexplore_pages\x18\x17 \x01(\rR\fexplorePages\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -10201,7 +10221,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xba\f\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xdf\f\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -10244,7 +10264,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06accept\x18# \x03(\tR\x06accept\x12\x18\n" +
 	"\aexplore\x18$ \x01(\tR\aexplore\x12:\n" +
 	"\rexplore_login\x18% \x01(\v2\x15.dona.v1.ExploreLoginR\fexploreLogin\x12&\n" +
-	"\fbake_seconds\x18& \x01(\rH\x04R\vbakeSeconds\x88\x01\x01B\x0e\n" +
+	"\fbake_seconds\x18& \x01(\rH\x04R\vbakeSeconds\x88\x01\x01\x12#\n" +
+	"\rexplore_pages\x18' \x01(\rR\fexplorePagesB\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_secondsB\v\n" +

@@ -247,9 +247,10 @@ type Rehearsal struct {
 	// Every HTTP status that the rollout's settings of these names match.
 	SuccessStatuses []uint32         `protobuf:"varint,5,rep,packed,name=success_statuses,json=successStatuses,proto3" json:"success_statuses,omitempty"`
 	FailureStatuses []uint32         `protobuf:"varint,6,rep,packed,name=failure_statuses,json=failureStatuses,proto3" json:"failure_statuses,omitempty"`
-	Explore         string           `protobuf:"bytes,7,opt,name=explore,proto3" json:"explore,omitempty"`                         // "links", "browser", "none" or empty
-	Login           *v1.ExploreLogin `protobuf:"bytes,8,opt,name=login,proto3" json:"login,omitempty"`                             // absent unless the rollout has a test account
-	LoginPaths      []string         `protobuf:"bytes,9,rep,name=login_paths,json=loginPaths,proto3" json:"login_paths,omitempty"` // with login: rehearse_paths, which are also opened while logged in
+	Explore         string           `protobuf:"bytes,7,opt,name=explore,proto3" json:"explore,omitempty"`                                 // "links", "browser", "none" or empty
+	Login           *v1.ExploreLogin `protobuf:"bytes,8,opt,name=login,proto3" json:"login,omitempty"`                                     // absent unless the rollout has a test account
+	LoginPaths      []string         `protobuf:"bytes,9,rep,name=login_paths,json=loginPaths,proto3" json:"login_paths,omitempty"`         // with login: rehearse_paths, which are also opened while logged in
+	ExplorePages    uint32           `protobuf:"varint,10,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"` // how many pages links and sitemaps may add; 0 = 40
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -345,6 +346,13 @@ func (x *Rehearsal) GetLoginPaths() []string {
 		return x.LoginPaths
 	}
 	return nil
+}
+
+func (x *Rehearsal) GetExplorePages() uint32 {
+	if x != nil {
+		return x.ExplorePages
+	}
+	return 0
 }
 
 // The calls to one variant that clients reported to the hosts.
@@ -798,7 +806,7 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
 	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\x12\x12\n" +
-	"\x04site\x18\x15 \x01(\tR\x04site\"\xcb\x02\n" +
+	"\x04site\x18\x15 \x01(\tR\x04site\"\xf0\x02\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
@@ -809,7 +817,9 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\aexplore\x18\a \x01(\tR\aexplore\x12+\n" +
 	"\x05login\x18\b \x01(\v2\x15.dona.v1.ExploreLoginR\x05login\x12\x1f\n" +
 	"\vlogin_paths\x18\t \x03(\tR\n" +
-	"loginPaths\"o\n" +
+	"loginPaths\x12#\n" +
+	"\rexplore_pages\x18\n" +
+	" \x01(\rR\fexplorePages\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +

@@ -515,8 +515,9 @@ func (x *AddressRecord) GetExcluded() bool {
 type RememberedPages struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pages         []*RememberedPage      `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
-	SiteUrl       string                 `protobuf:"bytes,2,opt,name=site_url,json=siteUrl,proto3" json:"site_url,omitempty"` // from an endpoint's registration
-	Explore       string                 `protobuf:"bytes,3,opt,name=explore,proto3" json:"explore,omitempty"`                // likewise
+	SiteUrl       string                 `protobuf:"bytes,2,opt,name=site_url,json=siteUrl,proto3" json:"site_url,omitempty"`                 // from an endpoint's registration
+	Explore       string                 `protobuf:"bytes,3,opt,name=explore,proto3" json:"explore,omitempty"`                                // likewise
+	ExplorePages  uint32                 `protobuf:"varint,4,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -570,6 +571,13 @@ func (x *RememberedPages) GetExplore() string {
 		return x.Explore
 	}
 	return ""
+}
+
+func (x *RememberedPages) GetExplorePages() uint32 {
+	if x != nil {
+		return x.ExplorePages
+	}
+	return 0
 }
 
 type RememberedPage struct {
@@ -1112,11 +1120,12 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x06source\x18\x01 \x01(\aR\x06source\x12*\n" +
 	"\x11blocked_on_canary\x18\x02 \x01(\rR\x0fblockedOnCanary\x12*\n" +
 	"\x11blocked_on_stable\x18\x03 \x01(\bR\x0fblockedOnStable\x12\x1a\n" +
-	"\bexcluded\x18\x04 \x01(\bR\bexcluded\"v\n" +
+	"\bexcluded\x18\x04 \x01(\bR\bexcluded\"\x9b\x01\n" +
 	"\x0fRememberedPages\x12.\n" +
 	"\x05pages\x18\x01 \x03(\v2\x18.state.v1.RememberedPageR\x05pages\x12\x19\n" +
 	"\bsite_url\x18\x02 \x01(\tR\asiteUrl\x12\x18\n" +
-	"\aexplore\x18\x03 \x01(\tR\aexplore\"X\n" +
+	"\aexplore\x18\x03 \x01(\tR\aexplore\x12#\n" +
+	"\rexplore_pages\x18\x04 \x01(\rR\fexplorePages\"X\n" +
 	"\x0eRememberedPage\x12!\n" +
 	"\x04page\x18\x01 \x01(\v2\r.dona.v1.PageR\x04page\x12#\n" +
 	"\rreported_unix\x18\x02 \x01(\x03R\freportedUnix\"\xa9\x01\n" +

@@ -79,21 +79,26 @@ func SetSite(tx store.Tx, service, siteURL string) error {
 	return store.Save(tx, Key(service), record)
 }
 
-// SetExplore records the explore setting of an endpoint, unless that is empty. It is kept apart
-// from the template, so that a later version can change it, while a service file still overrides it.
-func SetExplore(tx store.Tx, service, mode string) error {
+// SetExplore records the explore settings that an endpoint specifies. They are kept apart from the
+// template, so that a later version can change them, while a service file still overrides them.
+func SetExplore(tx store.Tx, service, mode string, limit uint32) error {
 	record, err := load(tx, service)
-	if err != nil || mode == "" || mode == record.Explore {
+	if err != nil {
 		return err
 	}
-	record.Explore = mode
+	mode = cmp.Or(mode, record.Explore)
+	limit = cmp.Or(limit, record.ExplorePages)
+	if mode == record.Explore && limit == record.ExplorePages {
+		return nil
+	}
+	record.Explore, record.ExplorePages = mode, limit
 	return store.Save(tx, Key(service), record)
 }
 
-// RegisteredExplore returns the setting from SetExplore, or "".
-func RegisteredExplore(tx store.ReadTx, service string) (string, error) {
+// RegisteredExplore returns the settings from SetExplore, or zero values.
+func RegisteredExplore(tx store.ReadTx, service string) (mode string, limit uint32, err error) {
 	record, err := load(tx, service)
-	return record.Explore, err
+	return record.Explore, record.ExplorePages, err
 }
 
 // RegisteredOrigin returns the scheme and host from SetSite, or "". Unlike Origin, it never comes
