@@ -92,14 +92,19 @@ type Resource struct {
 // A Page is what a Visit has shown. All its texts come from the page, and cannot be trusted.
 type Page struct {
 	URL        string   `json:"url"`
-	Text       string   `json:"text"`  // visible
-	Links      []string `json:"links"` // that a crawler may follow
+	Text       string   `json:"text"`      // visible
+	Truncated  bool     `json:"truncated"` // Text is only its beginning
+	Links      []string `json:"links"`     // without nofollow or an action
 	Password   bool     `json:"password"`
 	StyleRules int      `json:"styleRules"`
 	Plain      bool     `json:"plain"`   // its body has the default margin and font
 	Covered    bool     `json:"covered"` // a layer without content lies over all links and buttons
 	// BlockedCode counts the inline scripts and styles that a Content-Security-Policy has blocked.
-	BlockedCode int `json:"blockedCode"`
+	BlockedCode  int  `json:"blockedCode"`
+	Controls     int  `json:"controls"` // visible links, buttons and fields
+	NoFollow     bool `json:"noFollow"` // a crawler must not follow Links
+	TextInWindow bool `json:"textInWindow"`
+	Blank        bool `json:"-"` // the window has a single color
 
 	Events `json:"-"`
 }
@@ -111,9 +116,10 @@ type Events struct {
 	Streams   bool // it tried to open a WebSocket or an event stream
 
 	// Exceptions and LoggedErrors came before any withheld request failed, so that did not cause them.
-	Exceptions     []string
-	LoggedErrors   int
-	LateExceptions []string
+	Exceptions       []string
+	LoggedErrors     int
+	CaughtExceptions []string // the Error objects among LoggedErrors
+	LateExceptions   []string
 
 	Crash      string // why the page could not be read, such as "stops responding"
 	Unfinished bool   // it was still loading after PageTime

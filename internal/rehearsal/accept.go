@@ -1,24 +1,11 @@
 package rehearsal
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
 )
-
-// acceptKey is the list in the evidence that AllDifferences reads.
-const acceptKey = "accept"
-
-// AllDifferences returns the entries of an accept list that cover everything in a breach's evidence.
-func AllDifferences(evidence []byte) (entries []string) {
-	var lists map[string]json.RawMessage
-	if json.Unmarshal(evidence, &lists) != nil || json.Unmarshal(lists[acceptKey], &entries) != nil {
-		return nil
-	}
-	return entries
-}
 
 // entries names the difference of every page. Many in one directory become a prefix, unless that
 // would also cover a page that still works.

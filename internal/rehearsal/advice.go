@@ -1,10 +1,12 @@
 package rehearsal
 
 import (
+	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
 // dona-kube recognizes these texts, and replaces what does not apply to Kubernetes.
@@ -17,8 +19,25 @@ const (
 // isUnnamed reports whether a page is requested from localhost, because the site's name is unknown.
 func (p *page) isUnnamed() bool { return strings.HasPrefix(p.Url, "/") }
 
+// ProtocolAdvice is part of the detail if stable does not speak HTTP/1.
+const ProtocolAdvice = "it does not speak plain HTTP/1.1; gRPC, HTTP/2 and TLS services are judged only by their traffic"
+
+// adviceFor returns "" unless a response shows why stable served no page.
+func adviceFor(stable *view) string {
+	switch {
+	case stable.speaksOtherProtocol():
+		return ProtocolAdvice
+	case stable.status == http.StatusUnauthorized:
+		return "set explore_login to a test account or a header with a token, or list public pages in rehearse_paths"
+	}
+	return ""
+}
+
 // baselineAdvice is for a rehearsal in which stable responded, but served no page.
 func (r *run) baselineAdvice() string {
+	if r.baseline.advice != "" {
+		return r.baseline.advice
+	}
 	if slices.ContainsFunc(r.pages, (*page).isUnnamed) {
 		return unnamedAdvice
 	}
@@ -34,4 +53,24 @@ func (r *run) mayRejectHost(p *page) bool {
 		return p.isUnnamed() && len(r.working()) == 0 // otherwise the page itself has changed
 	}
 	return false
+}
+
+// protectedVariants names those that respond like a gateway that requires a credential.
+func (r *run) protectedVariants() (names []string) {
+	for _, v := range []*variant{r.stable, r.canary} {
+		if v.deniesFirstPage {
+			names = append(names, v.name)
+		}
+	}
+	return names
+}
+
+// basePathOf returns the path under which a page expects to be served, if none of its files is found.
+func basePathOf(w *view) string {
+	broken := w.brokenFiles()
+	loadsCode := w.loaded.working > 0 || w.isRendered() && w.shown.loadsCode()
+	if loadsCode || len(broken) == 0 || strings.Count(broken[0].path, "/") < 2 {
+		return ""
+	}
+	return "/" + discover.TopDirectory(broken[0].path) + "/"
 }

@@ -1,21 +1,19 @@
 package rehearsal
 
 import (
-	"bytes"
 	"net/url"
 	"slices"
 	"strings"
 
-	"golang.org/x/net/html"
+	"golang.org/x/net/html/atom"
 
+	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
-// A page or module contributes up to maxReferences assets, with URLs of up to maxURL bytes.
-const (
-	maxReferences = 100
-	maxURL        = 2048
-)
+// maxReferences is how many assets a page or a module contributes.
+const maxReferences = 100
 
 type assetKind int
 
@@ -31,6 +29,10 @@ var browserKinds = [...]classify.AssetKind{
 	script: classify.Script, module: classify.Module, mappedModule: classify.Module, styleSheet: classify.StyleSheet,
 }
 
+var purposes = [...]browser.Kind{
+	script: browser.Script, module: browser.Script, mappedModule: browser.Script, styleSheet: browser.StyleSheet, image: browser.Image,
+}
+
 type asset struct {
 	url  *url.URL
 	kind assetKind
@@ -38,78 +40,28 @@ type asset struct {
 
 // newAsset replaces a URL that is too long with one that is never requested.
 func newAsset(target *url.URL, kind assetKind) asset {
-	if len(target.String()) > maxURL {
+	if len(target.String()) > discover.MaxURL {
 		return asset{&url.URL{}, kind}
 	}
 	target.User, target.Fragment = nil, ""
 	return asset{target, kind}
 }
 
-// findAssets lists the scripts and style sheets that a browser would load for a page.
-func findAssets(page *url.URL, body []byte) (assets []asset) {
-	base := page
-	inert := 0 // the depth of template elements
-	hasImportMap := bytes.Contains(body, []byte("importmap"))
-	tokens := html.NewTokenizer(bytes.NewReader(body))
-	for len(assets) < maxReferences && tokens.Next() != html.ErrorToken {
-		token := tokens.Token()
-		switch {
-		case token.Data == "template" && token.Type == html.StartTagToken:
-			inert++
-		case token.Data == "template" && token.Type == html.EndTagToken:
-			inert = max(inert-1, 0)
-		}
-		reference, kind := referenceOf(token)
-		isLaterBase := token.Data == "base" && base != page // browsers use only the first
-		if reference == "" || inert > 0 || isLaterBase {
-			continue
-		}
-		if kind == module && hasImportMap {
-			kind = mappedModule
-		}
-		target, err := base.Parse(reference)
-		switch {
-		case err != nil:
-		case token.Data == "base":
-			base = target
-		default:
-			assets = append(assets, newAsset(target, kind))
-		}
-	}
-	return assets
-}
+func (a asset) isScript() bool { return purposes[a.kind] == browser.Script }
 
-// referenceOf returns the URL in a script, style sheet or base element, or "".
-func referenceOf(token html.Token) (string, assetKind) {
-	attributes := attributesOf(token)
-	_, legacy := attributes["nomodule"]
-	scriptType := strings.ToLower(attributes["type"])
-	relations := strings.Fields(strings.ToLower(attributes["rel"]))
-	switch token.Data {
-	case "base":
-		return attributes["href"], script
-	case "script":
-		if scriptType == "module" {
-			return attributes["src"], module
-		}
-		if !legacy && (scriptType == "" || classify.IsJavaScript(scriptType)) {
-			return attributes["src"], script
-		}
-	case "link":
-		if slices.Contains(relations, "stylesheet") {
-			return attributes["href"], styleSheet
-		}
-		if slices.Contains(relations, "modulepreload") {
-			return attributes["href"], module
-		}
+// referenceOf returns the URL that a browser would load for a script or link element, or "".
+func referenceOf(element atom.Atom, a attributes) (string, assetKind) {
+	isClassic := !a.noModule && (a.kind == "" || classify.IsJavaScript(a.kind))
+	relations := strings.Fields(a.rel)
+	switch {
+	case element == atom.Script && a.kind == "module":
+		return a.src, module
+	case element == atom.Script && isClassic:
+		return a.src, script
+	case slices.Contains(relations, "stylesheet"):
+		return a.href, styleSheet
+	case slices.Contains(relations, "modulepreload"):
+		return a.href, module
 	}
 	return "", script
-}
-
-func attributesOf(token html.Token) map[string]string {
-	attributes := map[string]string{}
-	for _, a := range token.Attr {
-		attributes[a.Key] = strings.TrimSpace(a.Val)
-	}
-	return attributes
 }

@@ -48,7 +48,8 @@ func (r *run) isNoPage(ctx context.Context, t *probe) bool {
 	// A single-page application serves its real pages from that route too.
 	isDeepLink := func(p *page) bool { return p.url.Path != "/" && path.Ext(p.url.Path) == "" && c.stable.hasScripts }
 	stillWorks := func(other *page) bool {
-		return other.outcome == works && isDeepLink(other) && c.serves(other.reference)
+		isCompared := other.outcome == works && other.reference != nil
+		return isCompared && isDeepLink(other) && c.serves(other.reference)
 	}
 	return !isDeepLink(p) || c.onCanary || slices.ContainsFunc(r.pages, stillWorks)
 }
@@ -60,7 +61,7 @@ func (r *run) catchAllOf(ctx context.Context, t *probe) *catchAll {
 		return c
 	}
 	target.Path, target.RawPath, target.RawQuery = inventedPath, "", ""
-	invented := &page{Page: &donav1.Page{MediaType: t.page.MediaType}, url: &target}
+	invented := &page{pageTarget: &pageTarget{Page: &donav1.Page{MediaType: t.page.MediaType}, url: &target}}
 	c := &catchAll{stable: r.viewStable(ctx, invented)}
 	for tries := 1; tries < briefRetries && c.stable.transient(); tries++ {
 		c.stable = r.viewStable(ctx, invented)
@@ -68,7 +69,7 @@ func (r *run) catchAllOf(ctx context.Context, t *probe) *catchAll {
 	if c.stable.succeeded() {
 		again := r.viewStable(ctx, invented)
 		c.varies = again.succeeded() && again.content != c.stable.content
-		canary := r.canary.view(ctx, t.endpoint, invented)
+		canary := r.canary.view(ctx, t.endpoint, invented.pageTarget)
 		c.onCanary = canary.succeeded() && !hasMoved(c.stable, canary)
 	}
 	r.invented[target.Host] = c

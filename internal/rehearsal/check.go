@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -61,3 +62,6 @@ func secretOf(service string) string { return "secret:" + service }
 func HasOwnSecret(q *donav1.AnalysisQuery, service string) bool {
 	return q.GetConfig().GetFields()[secretKey].GetStringValue() == secretOf(service)
 }
+
+// AllDifferences returns the entries of an accept list that cover everything in a breach's evidence.
+func AllDifferences(evidence []byte) []string { return report.AcceptEntries(evidence) }

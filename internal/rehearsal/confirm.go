@@ -16,12 +16,15 @@ func (r *run) pursue(ctx context.Context, t *probe, canary *view) {
 		r.skip(t, notAPage)
 	case !r.persists(t, canary), r.hasDifference():
 	case t.confirmations < confirmationsFor(t, canary):
-		r.stable.forgetWorkingAssets()
+		r.stable.forgetWorkingAssets(startTime)
 		if r.askStable(ctx, t, canary) {
 			t.confirmations++
 		}
 	case canary.mayBeBan() && r.isBanned(ctx, t):
 		r.skip(t, rateLimited)
+	case t.page.crawled && r.crawlCausedLoss(ctx, t):
+		r.fail(t, untested, unconfirmed)
+		r.crawl.blocked = maxBlocked
 	default:
 		r.conclude(ctx, t)
 	}
@@ -30,7 +33,13 @@ func (r *run) pursue(ctx context.Context, t *probe, canary *view) {
 // persists reports whether a loss has lasted too long for a cold start or chance.
 func (r *run) persists(t *probe, canary *view) bool {
 	patience := startTime
-	if canary.symptom == classify.Failure || canary.loaded.throttled {
+	// Once the other pages of a local version are decided, it has had its time to start.
+	hasStarted := r.options.Unpaced && !slices.ContainsFunc(r.open, func(other *probe) bool { return !other.page.crawled })
+	switch {
+	case r.options.Static:
+		patience = 0
+	case hasStarted:
+	case canary.symptom == classify.Failure, canary.loaded.throttled:
 		patience = coldStartTime
 	}
 	often := !r.flaky || t.attempts >= flakyAttempts || t.busy >= flakyTime
@@ -61,13 +70,13 @@ func (r *run) isBanned(ctx context.Context, t *probe) bool {
 // conclude closes a probe whose loss is confirmed, unless both variants have it on some endpoints.
 func (r *run) conclude(ctx context.Context, t *probe) {
 	p := t.page
-	if r.canary.usesForm(p) { // a session stays on one endpoint
+	if r.canary.usesForm(p.pageTarget) { // a session stays on one endpoint
 		r.fail(t, differs, "")
 		return
 	}
 	other := r.workingEndpoint(ctx, t)
 	if other != nil {
-		r.match(t, other)
+		r.match(ctx, t, other)
 	}
 	if !p.matched || !r.stableIsUneven(ctx, t) {
 		r.fail(t, differs, "")
@@ -85,7 +94,7 @@ func (r *run) workingEndpoint(ctx context.Context, t *probe) *view {
 		if endpoint == t.endpoint || time.Since(began) > turnTime {
 			continue
 		}
-		w := r.canary.viewWithAssets(ctx, endpoint, t.page)
+		w := r.canary.viewWithAssets(ctx, endpoint, t.page.pageTarget)
 		if w.succeeded() && r.anyLoss(ctx, t, w) == nil {
 			return w
 		}
@@ -98,7 +107,7 @@ func (r *run) workingEndpoint(ctx context.Context, t *probe) *view {
 func (r *run) stableIsUneven(ctx context.Context, t *probe) bool {
 	hasLoss := func(endpoint string) bool {
 		r.stable.forgetBrokenAssets(endpoint)
-		w := r.stable.viewWithAssets(ctx, endpoint, t.page)
+		w := r.stable.viewWithAssets(ctx, endpoint, t.page.pageTarget)
 		found := r.lossOf(t.page, w)
 		return found != nil && found.symptom == t.loss.symptom && !w.unreachable()
 	}

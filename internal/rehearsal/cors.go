@@ -1,52 +1,64 @@
 package rehearsal
 
 import (
-	"fmt"
+	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
+
+const allowOrigin = "Access-Control-Allow-Origin"
 
 // A corsGrant is what a response allows a page of another origin to do.
 type corsGrant struct {
 	origin          string
 	read            bool
 	withCredentials bool
+	isKnown         bool // the request had an Origin, without which many servers grant nothing
+	varies          bool // the response depends on that header
 }
 
 // grantOf applies a browser's CORS check for an origin that visitors use. If none is known, any
 // origin may be the right one, except a developer's machine.
 func grantOf(header http.Header, origin string) corsGrant {
-	allowed := strings.Join(header.Values("Access-Control-Allow-Origin"), ", ")
+	allowed := strings.Join(header.Values(allowOrigin), ", ")
 	if origin == "" {
 		u, err := url.Parse(allowed)
 		isLocal := err == nil && classify.IsLocal(u)
-		return corsGrant{origin: allowed, read: allowed != "" && !isLocal}
+		varies := strings.Contains(strings.ToLower(strings.Join(header.Values("Vary"), ",")), "origin")
+		return corsGrant{origin: allowed, read: allowed != "" && !isLocal, varies: varies}
 	}
 	return corsGrant{
+		isKnown:         true,
 		origin:          allowed,
 		read:            allowed == "*" || allowed == origin,
 		withCredentials: allowed == origin && header.Get("Access-Control-Allow-Credentials") == "true",
 	}
 }
 
-func lostCORS(stable, canary *view) *loss {
-	before, after := stable.cors, canary.cors
-	switch {
-	case before.origin != "" && after.origin == "":
-		return &loss{comparison.LostCORS, "lacks the header Access-Control-Allow-Origin", "has it"}
-	case before.read && !after.read && !allowsOwnSite(canary):
-		return &loss{comparison.LostCORS, fmt.Sprintf("allows only the origin %.80q", after.origin), fmt.Sprintf("allows %.80q", before.origin)}
-	case before.withCredentials && !after.withCredentials:
-		return &loss{comparison.LostCORS, "does not allow credentials from other origins", "does"}
+// testCORS completes a view with a separate request that has the site's own Origin. If the versions
+// have different URLs, either is accepted.
+func (v *variant) testCORS(ctx context.Context, p *pageTarget, w *view) {
+	if w.cors.isKnown || w.cors.read {
+		w.cors.isKnown = true
+		return
 	}
-	return nil
-}
-
-// allowsOwnSite recognizes a server that repeats the Origin of a site whose name is localhost.
-func allowsOwnSite(w *view) bool {
-	return classify.IsLocal(w.url) && w.cors.origin == w.url.Scheme+"://"+w.url.Host
+	for _, origin := range slices.Compact([]string{originOf(p.url), originOf(v.locate(p.url))}) {
+		call := *p
+		call.Page = &donav1.Page{MediaType: p.MediaType, CorsOrigin: origin}
+		got := v.get(ctx, w.endpoint, v.locate(p.url), &call, 1)
+		if got.err != nil || got.throttled() {
+			return
+		}
+		w.cors = grantOf(got.header, "")
+		w.cors.isKnown = true
+		if w.cors.origin != "" {
+			w.cors.read = w.cors.read || w.cors.origin == origin
+			return
+		}
+	}
 }

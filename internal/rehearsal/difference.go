@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
 // minSize is the smallest body, in bytes, whose shrinking to anything but nothing counts.
@@ -29,10 +30,11 @@ type property func(stable, canary *view) *loss
 var (
 	markupProperties = []property{
 		lostToEntryPage, lostMediaType, lostInBrowser, lostAssets, lostAllAssets, lostImages, lostCORS, lostOutline, lostSize,
-		lostMarkupText, strayOutput,
+		lostMarkupText, strayOutput, cutDocument,
 	}
 	renderedProperties = []property{
 		lostToEntryPage, lostToLoginForm, lostFiles, newException, lostCORS, lostStyles, lostText, lostToOverlay, lostData, strayOutput,
+		caughtException, blankWindow, cutDocument,
 	}
 )
 
@@ -83,23 +85,6 @@ func lostResponse(stable, canary *view) *loss {
 	return &loss{symptom: symptom.String(), what: canary.describe()}
 }
 
-func lostToEntryPage(stable, canary *view) *loss {
-	isNew := classify.IsEntryPage(canary.url) && !classify.IsEntryPage(stable.url)
-	if stable.explored { // an installer may also replace a login page
-		isNew = isNew || classify.IsInstaller(canary.url) && !classify.IsInstaller(stable.url)
-	}
-	if canary.excusedRedirect || !isNew {
-		return nil
-	}
-	return &loss{symptom: classify.Redirect.String(), what: canary.describeRedirect()}
-}
-
-// isOtherPage reports whether the canary redirects to a page with content of its own, which need
-// not have the size or the scripts of stable's.
-func isOtherPage(stable, canary *view) bool {
-	return hasMoved(stable, canary) && (canary.size >= minSize || len(canary.assets) > 0)
-}
-
 func lostMediaType(stable, canary *view) *loss {
 	if stable.mediaType == "" || family(stable.mediaType) == family(canary.mediaType) {
 		return nil
@@ -131,7 +116,9 @@ func lostAssets(stable, canary *view) *loss {
 		return nil
 	}
 	for _, a := range canary.loaded.broken {
-		alike := func(other brokenAsset) bool { return topDirectory(other.path) == topDirectory(a.path) }
+		alike := func(other brokenAsset) bool {
+			return discover.TopDirectory(other.path) == discover.TopDirectory(a.path)
+		}
 		if !slices.ContainsFunc(stable.loaded.broken, alike) {
 			return &loss{symptom: comparison.LostAsset, what: fmt.Sprintf("loads %.120s, which %s", a.path, a.problem)}
 		}
@@ -142,19 +129,13 @@ func lostAssets(stable, canary *view) *loss {
 // lostAllAssets finds a server's own page, such as a directory listing, in place of an application.
 // A page that has grown may have inlined its assets.
 func lostAllAssets(stable, canary *view) *loss {
-	isScript := func(a asset) bool { return a.kind != styleSheet }
-	hadScripts := stable.loaded.working > 0 && slices.ContainsFunc(stable.assets, isScript)
+	hadScripts := stable.loaded.working > 0 && slices.ContainsFunc(stable.assets, asset.isScript)
 	const inlinedSize = 8 << 10
 	mayHaveAssets := len(canary.assets) > 0 || canary.size > stable.size+inlinedSize
 	if !hadScripts || mayHaveAssets || isOtherPage(stable, canary) {
 		return nil
 	}
 	return &loss{comparison.LostAsset, "loads no script or style sheet", fmt.Sprintf("loads %d", len(stable.assets))}
-}
-
-func topDirectory(urlPath string) string {
-	directory, _, _ := strings.Cut(strings.TrimPrefix(urlPath, "/"), "/")
-	return directory
 }
 
 func lostOutline(stable, canary *view) *loss {
@@ -165,6 +146,8 @@ func lostOutline(stable, canary *view) *loss {
 		return &loss{comparison.LostMediaType, "returns invalid JSON", "returns " + before.kind}
 	case after.kind != before.kind:
 		return &loss{comparison.LostMediaType, "returns " + after.kind, "returns " + before.kind}
+	case before.hasData && !after.hasData && after.hasErrors:
+		return &loss{symptom: classify.GraphQLError.String(), what: "returns GraphQL errors in place of its data"}
 	case before.hasItems && after.emptyLists && !after.hasItems:
 		return &loss{classify.Empty.String(), "returns an empty JSON list", "has items"}
 	}
@@ -177,6 +160,11 @@ func lostSize(stable, canary *view) *loss {
 	hasItems := canary.outline.hasItems || canary.linked && canary.size >= linkedSize
 	shrank := stable.size >= minSize && 4*canary.size < stable.size && !hasItems
 	vanished := stable.size > 0 && canary.size == 0
+	// The size of a page says nothing if its scripts render all of it.
+	isShell := canary.explored && canary.isShell() && slices.ContainsFunc(canary.assets, asset.isScript)
+	if isShell && (stable.isShell() || hasNewScript(stable, canary)) {
+		return nil
+	}
 	if !shrank && !vanished || isOtherPage(stable, canary) {
 		return nil
 	}

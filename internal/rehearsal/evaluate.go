@@ -2,6 +2,7 @@ package rehearsal
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/explore"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -23,14 +25,29 @@ type Options struct {
 	Transport http.RoundTripper // to the endpoints
 	Browser   browser.Browser   // for explore: browser
 	Public    http.RoundTripper // for the browser's scripts and style sheets from other sites
+	Local     http.RoundTripper // for its reads from other ports of this machine, if stable's pages use any
 	Secret    string            // the password or header value of the login
+
+	// BothVersions also crawls stable, and reports changed text. The result is then for the user who
+	// listed the pages, so it shows their queries, and names the options of dona compare.
+	BothVersions bool
+	// Unpaced is for versions without visitors. Static ones are files, which need no time to start.
+	Unpaced, Static bool
+	// IgnoreRobots ignores robots.txt, and a nofollow that applies to a whole page.
+	IgnoreRobots bool
+	// StableFiles and CanaryFiles are known paths, like those of a sitemap.
+	StableFiles, CanaryFiles []string
+	// Credentials are removed from the reported text.
+	Credentials []string
 
 	// CanarySite replaces the scheme and host of each page for the canary.
 	CanarySite *url.URL
-	// PictureWidth and Pictures select screenshots of the first differing pages for the Result.
+	// PictureWidth and Pictures select screenshots of the first differing and changed pages.
 	PictureWidth, Pictures int
 	// Progress is called before each comparison of a page.
 	Progress func(done, total int)
+	// Suspect is called as soon as a page seems to differ.
+	Suspect func(reason string)
 }
 
 // Evaluate is Run without a browser or a login.
@@ -40,17 +57,17 @@ func Evaluate(ctx context.Context, transport http.RoundTripper, req *pluginv1.Ev
 
 // Run runs a rehearsal. The reply's value is the number of pages that work on both variants. If no
 // page can be compared, it passes with the value 0, because a broken stable must not block its fix.
-func Run(ctx context.Context, o Options, req *pluginv1.EvaluateRequest) *Result {
+func Run(ctx context.Context, o Options, req *pluginv1.EvaluateRequest) *report.Result {
 	switch {
 	case req.GetRehearsal() == nil:
-		return &Result{Reply: Missing("select this plugin with rehearse: true or --rehearse")}
+		return &report.Result{Reply: Missing("select this plugin with rehearse: true or --rehearse")}
 	case len(req.CanaryAddresses) == 0:
-		return &Result{Reply: Missing(req.CanaryVariant + " has no endpoint")}
+		return &report.Result{Reply: Missing(req.CanaryVariant + " has no endpoint")}
 	case len(req.StableAddresses) == 0:
-		return &Result{Reply: passed(0, "nothing was compared: "+req.StableVariant+" has no endpoint")}
+		return &report.Result{Reply: passed(0, "nothing was compared: "+req.StableVariant+" has no endpoint")}
 	}
 	r := newRun(o, req)
-	ctx, r.explorer.stop = context.WithTimeout(ctx, timeLimit+r.warmup)
+	ctx, r.explorer.stop = context.WithTimeout(ctx, timeLimit+r.warmup+r.extraCrawlTime())
 	defer r.explorer.stop()
 	reply := r.decide(ctx, req)
 	if r.stable.session.refusals > 0 {
@@ -67,9 +84,16 @@ func Missing(detail string) *pluginv1.EvaluateReply {
 func (r *run) decide(ctx context.Context, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
 	var trend *loss
 	r.comparePages(ctx)
-	if r.mayPass() && r.baseline.lost == nil {
+	if r.mayPass() && r.baseline.lost == nil && !r.options.Static {
 		trend = r.findTrend(ctx)
 	}
+	// The crawl comes last, because it may use up a quota of the canary.
+	if trend == nil && r.shouldCrawl() {
+		r.crawlSite(ctx)
+	}
+	r.finishProbes(ctx)
+	r.collectDeadLinks()
+	r.coverage = r.measureCoverage()
 	reply := &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_MISSING}
 	state := stateOf(req)
 	// The next run has current addresses. If they are the same, stable is down.
@@ -113,17 +137,15 @@ func stateOf(req *pluginv1.EvaluateRequest) []byte {
 
 func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 	in := req.Rehearsal
-	shared := &explorer{Options: o, on: explore.IsOn(in.Explore)}
-	newVariant := func(name string, addresses []string) *variant {
-		return &variant{
-			name: name, endpoints: addresses[:min(len(addresses), maxEndpoints)], settings: in, explorer: shared,
-			firstServed: map[string]*page{}, assets: map[assetKey]*assetResult{}, faults: map[string]bool{},
-		}
+	shared := &explorer{
+		Transport: o.Transport, Browser: o.Browser, Public: o.Public, Local: o.Local, Secret: o.Secret,
+		on: explore.IsOn(in.Explore), keepLines: o.BothVersions,
 	}
 	r := &run{
-		stable: newVariant(req.StableVariant, req.StableAddresses), canary: newVariant(req.CanaryVariant, req.CanaryAddresses),
+		options: o, explorer: shared, crawl: newCrawl(int(cmp.Or(in.ExplorePages, explore.DefaultPages))), changes: report.NewChanges(),
 		accepted: in.Accepted, warmup: min(time.Duration(in.WarmupSeconds)*time.Second, maxWarmup), began: time.Now(),
-		moves: moves{}, invented: map[string]*catchAll{}, explorer: shared, crawl: newCrawl(), sameText: map[uint32]map[*page]uint32{},
+		moves: moves{}, invented: map[string]*catchAll{}, sameText: map[uint32]map[*page]uint32{},
+		taken: map[string]bool{}, openedKinds: map[string]bool{}, staticTemplates: map[string]bool{},
 	}
 	r.pages, r.site = pagesOf(in)
 	// If the user lists the first page, the last listed one may be on another host.
@@ -131,8 +153,16 @@ func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 	if in.Login != nil && at >= 0 && !classify.SameHost(r.pages[at].url, r.site) {
 		r.site = r.pages[at].url
 	}
-	r.stable.pacer, r.canary.pacer = newPacers(len(r.pages))
-	r.stable.limiter, r.canary.limiter = newLimiters()
+	for _, p := range r.pages {
+		p.first = p.url == r.site
+	}
+	r.beginUntil, r.reportUntil = r.began.Add(r.scaled(pageTime)+r.warmup), r.began.Add(r.scaled(reportTime))
+	if o.Unpaced && o.Browser == nil {
+		r.reportUntil = r.beginUntil
+	}
+	r.stable, r.canary = newVariants(shared, in, len(r.pages), o.Unpaced)
+	r.stable.name, r.stable.endpoints = req.StableVariant, req.StableAddresses[:min(len(req.StableAddresses), maxEndpoints)]
+	r.canary.name, r.canary.endpoints = req.CanaryVariant, req.CanaryAddresses[:min(len(req.CanaryAddresses), maxEndpoints)]
 	r.canary.site = o.CanarySite
 	r.selectForBrowser()
 	if bytes.HasSuffix(req.State, loginRefused) {
@@ -157,7 +187,7 @@ func pagesOf(in *pluginv1.Rehearsal) (pages []*page, site *url.URL) {
 		if site == nil || p.Listed {
 			site = u
 		}
-		pages = append(pages, &page{Page: p, url: u, outcome: untested, cause: noTime})
+		pages = append(pages, &page{pageTarget: &pageTarget{Page: p, url: u}, cause: noTime})
 	}
 	return pages, site
 }

@@ -5,25 +5,7 @@ import (
 	"time"
 )
 
-// An explorer has what both variants share for the explore setting.
-type explorer struct {
-	Options
-	on   bool
-	stop context.CancelFunc // ends the rehearsal
-	err  error              // of the browser
-
-	publicFiles fileCache
-}
-
-// fail ends the rehearsal, because the browser is no longer usable.
-func (e *explorer) fail(ctx context.Context, err error) {
-	if ctx.Err() == nil {
-		e.err = err
-		e.stop()
-	}
-}
-
-// explore compares the pages behind the login, and then those that links lead to.
+// explore compares the pages behind the login, and then the representative ones.
 func (r *run) explore(ctx context.Context) {
 	if r.site == nil {
 		return
@@ -39,9 +21,12 @@ func (r *run) explore(ctx context.Context) {
 		var added []*page
 		added, sources = r.linkedPages(ctx, sources, budget)
 		// After a difference, more pages only complete the list of what to accept.
-		mayBeIntended := r.hasDifference() && len(r.working()) > 0 && time.Since(r.began) < r.scaled(reportTime)
+		mayBeIntended := r.hasDifference() && len(r.working()) > 0 && time.Now().Before(r.reportUntil)
 		if len(added) > 0 && !r.mayPass() && !mayBeIntended {
-			r.note("the rehearsal ended before it had followed all links, so more pages may differ")
+			r.crawl.pages -= len(added)
+			if !r.shouldCrawl() {
+				r.note("the rehearsal ended before it had followed all links, so more pages may differ")
+			}
 			return
 		}
 		r.compareMore(ctx, added...)
@@ -50,16 +35,28 @@ func (r *run) explore(ctx context.Context) {
 
 // compareMore adds pages, and requests each from one endpoint of the canary.
 func (r *run) compareMore(ctx context.Context, pages ...*page) {
-	var probes []*probe
-	for _, p := range pages {
-		probes = append(probes, &probe{page: p, endpoint: r.canary.endpoints[len(r.pages)%len(r.canary.endpoints)]})
-		r.pages = append(r.pages, p)
-	}
+	probes := r.probesFor(pages)
+	r.pages = append(r.pages, pages...)
 	r.sweep(ctx, probes)
 }
 
+func (r *run) probesFor(pages []*page) (probes []*probe) {
+	for i, p := range pages {
+		probes = append(probes, &probe{page: p, endpoint: r.canary.endpoints[(len(r.pages)+i)%len(r.canary.endpoints)]})
+	}
+	return probes
+}
+
+// announce reports a page's first loss, before it is confirmed.
+func (r *run) announce(p *page, found *loss) {
+	if r.options.Suspect != nil && !p.announced {
+		r.options.Suspect(r.describeRequest(p, r.canary) + " " + found.what)
+	}
+	p.announced = true
+}
+
 func (r *run) reportProgress() {
-	if r.explorer.Progress != nil {
-		r.explorer.Progress(len(r.pagesWhere(func(p *page) bool { return p.cause != noTime })), len(r.pages))
+	if r.options.Progress != nil {
+		r.options.Progress(len(r.pagesWhere(func(p *page) bool { return p.cause != noTime })), len(r.pages))
 	}
 }

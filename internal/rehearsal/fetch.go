@@ -1,6 +1,7 @@
 package rehearsal
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/safepath"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -57,13 +59,15 @@ func NewTransport(dial DialFunc) *http.Transport {
 // A dialError says nothing about the application: a firewall may separate it from the host.
 type dialError struct{ error }
 
-// A variant sends the requests of one side, one at a time unless they come from the browser.
+// A variant sends the requests of one side, one at a time. Only request, summarize and skim may be
+// called concurrently.
 type variant struct {
 	name      string
 	endpoints []string
 	settings  *pluginv1.Rehearsal
 	explorer  *explorer
 	site      *url.URL // see Options.CanarySite
+	isStable  bool
 	pacer     pacer
 
 	// Only the browser uses these.
@@ -75,13 +79,30 @@ type variant struct {
 	requests        int
 	wasReached      bool
 	hasServed       bool
-	firstServed     map[string]*page // by endpoint
+	deniesFirstPage bool
+	firstServed     map[string]*pageTarget // by endpoint
 	assets          map[assetKey]*assetResult
 	assetsForgotten time.Time
 }
 
+// newVariants returns both sides of a rehearsal of some pages. The caller sets their names and endpoints.
+func newVariants(shared *explorer, settings *pluginv1.Rehearsal, pages int, unpaced bool) (stable, canary *variant) {
+	create := func() *variant {
+		return &variant{
+			settings: settings, explorer: shared,
+			firstServed: map[string]*pageTarget{}, assets: map[assetKey]*assetResult{}, faults: map[string]bool{},
+		}
+	}
+	stable, canary = create(), create()
+	stable.isStable = true
+	stable.pacer, canary.pacer = newPacers(pages, unpaced)
+	stable.limiter, canary.limiter = newLimiters(unpaced)
+	stable.session.peer, canary.session.peer = &canary.session, &stable.session
+	return stable, canary
+}
+
 // get waits for its turn, requests a URL as a new visitor would, and reads up to limit bytes of the body.
-func (v *variant) get(ctx context.Context, endpoint string, target *url.URL, p *page, limit int64) response {
+func (v *variant) get(ctx context.Context, endpoint string, target *url.URL, p *pageTarget, limit int64) response {
 	v.pacer.wait(ctx)
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -91,6 +112,8 @@ func (v *variant) get(ctx context.Context, endpoint string, target *url.URL, p *
 		r.err, r.symptom, r.excused = cmp.Or(ctx.Err(), err), classify.Failure, false
 	}
 	r.latency = time.Since(began)
+	v.pacer.mu.Lock() // it also guards the counters
+	defer v.pacer.mu.Unlock()
 	v.requests += r.requests
 	if r.unreachable() {
 		return r
@@ -99,22 +122,18 @@ func (v *variant) get(ctx context.Context, endpoint string, target *url.URL, p *
 	v.pacer.record(&r)
 	// A canary that has served nothing is starting, and uses no capacity.
 	if r.throttled() && (v.hasServed || v.pacer.hasVisitors) {
-		v.pacer.throttled = true
+		v.pacer.slowdown = slowInterval
 	}
 	return r
 }
 
 // follow completes a response. It follows only safe redirects within the site, and connects only
 // to the response's endpoint.
-func (v *variant) follow(ctx context.Context, r *response, p *page, limit int64) error {
+func (v *variant) follow(ctx context.Context, r *response, p *pageTarget, limit int64) error {
 	jar, _ := cookiejar.New(nil) // cannot fail without options
 	for range maxRedirects + 1 {
 		r.requests++
-		req := v.newRequest(ctx, r.endpoint, r.url, p, http.Header{
-			"Accept":     {cmp.Or(p.GetMediaType(), mediaHTML) + ",*/*;q=0.8"},
-			"Origin":     {cmp.Or(p.GetCorsOrigin(), r.url.Scheme+"://"+r.url.Host)},
-			"User-Agent": {userAgent},
-		})
+		req := v.newRequest(ctx, r.endpoint, r.url, p, v.headerFor(p, r.url))
 		for _, cookie := range jar.Cookies(r.url) {
 			req.AddCookie(cookie)
 		}
@@ -148,9 +167,10 @@ func (v *variant) setStatus(r *response, status int) {
 }
 
 // newRequest adds the headers that a proxy would forward, and that of the login.
-func (v *variant) newRequest(ctx context.Context, endpoint string, target *url.URL, p *page, header http.Header) *http.Request {
+func (v *variant) newRequest(ctx context.Context, endpoint string, target *url.URL, p *pageTarget, header http.Header) *http.Request {
 	direct := *target
 	direct.Scheme, direct.Host = "http", endpoint
+	direct.RawQuery = discover.EscapeQuery(direct.RawQuery)
 	header.Set("X-Forwarded-For", clientAddress)
 	header.Set("X-Forwarded-Host", target.Host)
 	header.Set("X-Forwarded-Proto", target.Scheme)
@@ -178,14 +198,21 @@ func (r *response) read(resp *http.Response, limit int64) (err error) {
 	if !r.succeeded() || r.mediaType == "text/event-stream" {
 		return nil
 	}
-	r.body, err = io.ReadAll(io.LimitReader(resp.Body, limit))
+	body := bytes.NewBuffer(make([]byte, 0, min(max(resp.ContentLength, 0), limit)+bytes.MinRead))
+	_, err = body.ReadFrom(io.LimitReader(resp.Body, limit))
+	r.body = body.Bytes()
 	r.truncated = int64(len(r.body)) == limit
 	return err
 }
 
 // mayFollow reports whether a page may lead to a URL.
-func (v *variant) mayFollow(p *page, from, to *url.URL) bool {
+func (v *variant) mayFollow(p *pageTarget, from, to *url.URL) bool {
 	isSafe := safepath.Safe(to.Path, v.settings.Exclude) && safepath.SafeQuery(to.RawQuery)
-	mayCrawl := p.robots == nil || p.robots.allows(to)
+	// Every visitor follows the first page's redirects.
+	isPublic := p.first || p.crawled && (safepath.SafePublicLink(to) || to.RequestURI() == from.RequestURI()+"/")
+	if isPublic {
+		isSafe = !safepath.Excluded(to.Path, v.settings.Exclude)
+	}
+	mayCrawl := p.robots == nil || p.robots.Allows(to)
 	return isSafe && mayCrawl && !classify.LeavesSite(from, to)
 }

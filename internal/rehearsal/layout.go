@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
 
 // A page has lost its content if it had manyOwnLinks, and has fewOwnLinks, such as a breadcrumb.
@@ -51,29 +53,29 @@ func (r *run) lostToOneText(p *page, before, after text) *loss {
 	if len(slices.Compact(slices.Sorted(maps.Values(alike)))) < classify.ManyRoutes {
 		return nil
 	}
-	return &loss{classify.Empty.String(), "shows the same text as other pages", "has its own content"}
+	return &loss{symptom: classify.Empty.String(), what: "shows the same text as other pages", stable: "has its own content"}
 }
 
 // lostOwnLinks counts the links that the site's first page does not have too.
 func (r *run) lostOwnLinks(stable, canary *view) *loss {
-	first := r.pagesWhere(func(p *page) bool { return p.url == r.site && p.reference != nil })
-	if len(first) == 0 || len(canary.allLinks()) == 0 { // the latter may have nofollow
+	first := r.firstPage().reference
+	if first == nil || len(canary.allLinks()) == 0 { // the links may have nofollow
 		return nil
 	}
 	count := func(w *view) int {
 		own := map[string]bool{}
 		for _, link := range w.allLinks() {
-			own[localName(link)] = true
+			own[discover.LocalName(link)] = true
 		}
-		for _, link := range first[0].reference.allLinks() {
-			delete(own, localName(link))
+		for _, link := range first.allLinks() {
+			delete(own, discover.LocalName(link))
 		}
-		delete(own, localName(w.url))
+		delete(own, discover.LocalName(w.url))
 		return len(own)
 	}
 	before, after := count(stable), count(canary)
 	if before < manyOwnLinks || after > fewOwnLinks {
 		return nil
 	}
-	return &loss{symptom: classify.Empty.String(), what: "has lost its content and " + plural(before-after, "link")}
+	return &loss{symptom: classify.Empty.String(), what: "has lost its content and " + report.Plural(before-after, "link")}
 }

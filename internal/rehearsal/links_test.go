@@ -94,7 +94,7 @@ func TestLinksOfHealthyVersions(t *testing.T) {
 		detail         string
 	}{
 		{"unchanged", nil, nil, "no difference on 7 pages"},
-		{"old dead link and image", site{"/team": nil, "/logo.png": nil}, site{"/team": nil, "/logo.png": nil}, "1: fails on stable"},
+		{"old dead link and image", site{"/team": nil, "/logo.png": nil}, site{"/team": nil, "/logo.png": nil}, "on 6 pages.*2: fails on stable"},
 		{"one new dead link", nil, site{"/team": pageWith(linksTo("/jobs"))}, "note: v2 has a new link to /jobs, which returns 404"},
 		{"one new dead image", nil, site{"/team": pageWith("<img src=/new.png>")}, "no difference"},
 		{"text from a new script", nil, site{"/team": respond("text/html", "<script src=/assets/app.js></script><!--"+filler+"-->")}, "no difference"},
@@ -120,7 +120,7 @@ func TestLinksThatAreNotFollowed(t *testing.T) {
 	tr := withLinks(s, s)
 	tr.input.Exclude = []string{"/jobs"}
 	expect(t, tr.run(t), pass, "no difference")
-	if got, want := tr.requested(nil), []string{"/", "/about", "/api/items", "/old", "/robots.txt", "/team"}; !slices.Equal(got, want) {
+	if got, want := tr.requested(nil), []string{"/", "/about", "/api/items", "/old", "/robots.txt", "/sitemap.xml", "/team"}; !slices.Equal(got, want) {
 		t.Errorf("requested %q, want %q", got, want)
 	}
 }
@@ -201,16 +201,5 @@ func TestLoginWithHeader(t *testing.T) {
 		if got := len(slices.DeleteFunc(tr.requests, func(r *http.Request) bool { return !hasHeader(r) })); got != want {
 			t.Errorf("a rejected secret was sent %d times, want %d", got, want)
 		}
-	}
-}
-
-func TestOnlyPublicAddressesServeOtherSites(t *testing.T) {
-	for _, address := range []string{"127.0.0.1:80", "10.0.0.1:443", "169.254.169.254:80", "[::ffff:127.0.0.1]:443", "[fd00::1]:443", "93.184.216.34:7600"} {
-		if checkPublic(address) == nil {
-			t.Errorf("%s is allowed", address)
-		}
-	}
-	if err := checkPublic("93.184.216.34:443"); err != nil {
-		t.Error(err)
 	}
 }

@@ -20,6 +20,9 @@ const (
 	assetTime = 10 * time.Second
 )
 
+// maxCachedAssets matters for a site that gives its scripts another URL on every page.
+const maxCachedAssets = 2000
+
 const onOwnMachine = "is on the visitor's own machine"
 
 // loadedAssets is what loading the assets of a page has shown.
@@ -31,12 +34,15 @@ type loadedAssets struct {
 	incomplete bool // because of maxAssets or assetTime
 
 	// Each is true if it applies to any asset.
-	rateLimited, throttled, unreachable bool
-	disturbed                           bool // it has failed, but will be retried
+	rateLimited, throttled, unreachable, failed bool
+	disturbed                                   bool // it has failed, but will be retried
 }
 
 // A brokenAsset is one that a browser could not use.
-type brokenAsset struct{ path, problem string }
+type brokenAsset struct {
+	path, problem string
+	isScript      bool
+}
 
 // An assetKey includes the kind, because a browser requires another media type for each.
 type assetKey struct {
@@ -67,8 +73,8 @@ func (v *variant) forgetBrokenAssets(endpoint string) {
 }
 
 // forgetWorkingAssets does so only once for pages that are confirmed at about the same time.
-func (v *variant) forgetWorkingAssets() {
-	if time.Since(v.assetsForgotten) > startTime {
+func (v *variant) forgetWorkingAssets(interval time.Duration) {
+	if time.Since(v.assetsForgotten) > interval {
 		v.assetsForgotten = time.Now()
 		v.files.clear()
 		maps.DeleteFunc(v.assets, func(_ assetKey, a *assetResult) bool { return a.problem == "" })
@@ -78,13 +84,15 @@ func (v *variant) forgetWorkingAssets() {
 // loadAssets requests a page's own assets from the endpoint that served it, and then their imports.
 func (v *variant) loadAssets(ctx context.Context, w *view) {
 	w.loaded = loadedAssets{}
-	defer v.loadImages(ctx, w)
+	if !w.crawled {
+		defer v.loadImages(ctx, w)
+	}
 	seen := map[assetKey]bool{}
 	tested := 0
 	for queue := slices.Clone(w.assets); len(queue) > 0; queue = queue[1:] {
 		a := queue[0]
 		key := assetKey{w.endpoint, a.url.String(), a.kind, w.loggedIn}
-		if seen[key] {
+		if seen[key] || w.crawled && !a.isScript() {
 			continue
 		}
 		seen[key] = true
@@ -95,7 +103,7 @@ func (v *variant) loadAssets(ctx context.Context, w *view) {
 		if result := v.testAsset(ctx, w, a, key); result != nil {
 			tested++
 			queue = append(queue, result.imports...)
-			w.loaded.add(assetName(w.url, a.url), result)
+			w.loaded.add(assetName(w.url, a.url), a.isScript(), result)
 		}
 	}
 }
@@ -119,6 +127,21 @@ func (l *loadedAssets) hasBroken() bool {
 	return len(l.broken) > 0 || slices.ContainsFunc(l.images, file.isBroken)
 }
 
+// brokenFiles lists the page's own scripts and style sheets that fail, with or without the browser.
+func (w *view) brokenFiles() []brokenAsset {
+	broken := slices.Clone(w.loaded.broken)
+	if !w.isRendered() {
+		return broken
+	}
+	for _, f := range w.shown.files {
+		isCode := f.Kind == browser.Script || f.Kind == browser.StyleSheet
+		if isCode && f.isBroken() && !f.foreign {
+			broken = append(broken, brokenAsset{f.name, f.Problem, f.Kind == browser.Script})
+		}
+	}
+	return broken
+}
+
 func assetName(page, asset *url.URL) string {
 	if classify.SameHost(page, asset) {
 		return asset.EscapedPath()
@@ -126,8 +149,9 @@ func assetName(page, asset *url.URL) string {
 	return asset.Scheme + "://" + asset.Host + asset.EscapedPath()
 }
 
-func (l *loadedAssets) add(name string, a *assetResult) {
+func (l *loadedAssets) add(name string, isScript bool, a *assetResult) {
 	l.throttled = l.throttled || a.throttled()
+	l.failed = l.failed || a.requests > 0 && a.transient()
 	l.unreachable = l.unreachable || a.unreachable()
 	l.disturbed = l.disturbed || a.requests > 0 && !a.isFinal()
 	switch {
@@ -137,7 +161,7 @@ func (l *loadedAssets) add(name string, a *assetResult) {
 	case a.problem == "":
 		l.working++
 	default:
-		l.broken = append(l.broken, brokenAsset{name, a.problem})
+		l.broken = append(l.broken, brokenAsset{name, a.problem, isScript})
 	}
 }
 
@@ -145,7 +169,8 @@ func (l *loadedAssets) add(name string, a *assetResult) {
 func (v *variant) testAsset(ctx context.Context, w *view, a asset, key assetKey) *assetResult {
 	exclude := v.settings.Exclude
 	isStatic := classify.StaticExtension(a.url.Path) != "" // its name may contain a hash, or any word
-	allowed := isStatic && !safepath.Excluded(a.url.Path, exclude) || safepath.Safe(a.url.Path, exclude)
+	isRequired := v.explorer.on && a.kind != image         // every visitor of the page requests it
+	allowed := (isStatic || isRequired) && !safepath.Excluded(a.url.Path, exclude) || safepath.Safe(a.url.Path, exclude)
 	switch {
 	case classify.IsLocal(a.url) && !classify.IsLocal(w.url):
 		return &assetResult{problem: onOwnMachine}
@@ -156,6 +181,9 @@ func (v *variant) testAsset(ctx context.Context, w *view, a asset, key assetKey)
 	}
 	result := v.assets[key]
 	if result == nil {
+		if len(v.assets) >= maxCachedAssets {
+			maps.DeleteFunc(v.assets, func(_ assetKey, a *assetResult) bool { return a.isFinal() || w.crawled })
+		}
 		result = &assetResult{}
 		v.assets[key] = result
 	} else if !result.unreachable() && (result.isFinal() || !result.retries.isDue()) {
@@ -171,7 +199,7 @@ func (v *variant) requestAsset(ctx context.Context, w *view, a asset, result *as
 	if a.kind == module {
 		limit = moduleHead
 	}
-	r := v.get(ctx, w.endpoint, a.url, &page{Page: &donav1.Page{MediaType: "*/*"}, loggedIn: w.loggedIn}, limit)
+	r := v.get(ctx, w.endpoint, a.url, &pageTarget{Page: &donav1.Page{MediaType: "*/*"}, purpose: purposes[a.kind], loggedIn: w.loggedIn}, limit)
 	result.problem = ""
 	switch {
 	case r.redirect != nil:

@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
+	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/safepath"
@@ -61,7 +62,8 @@ func (r *run) loggedInPages(paths ...string) (pages []*page) {
 			continue
 		}
 		if !slices.ContainsFunc(pages, func(p *page) bool { return *p.url == *u }) {
-			pages = append(pages, &page{Page: &donav1.Page{Listed: true}, url: u, cause: noTime, loggedIn: true, inBrowser: r.explorer.Browser != nil})
+			target := &pageTarget{Page: &donav1.Page{Listed: true}, url: u, loggedIn: true, inBrowser: r.explorer.Browser != nil}
+			pages = append(pages, &page{pageTarget: target, cause: noTime})
 		}
 	}
 	return pages
@@ -95,8 +97,7 @@ func (r *run) compareWithForm(ctx context.Context) (problem string) {
 	}
 	landing := found[0]
 	landing.landing = true
-	r.stable.session.page, r.canary.session.page = landing, landing
-	r.stable.session.peer, r.canary.session.peer = &r.canary.session, &r.stable.session
+	r.stable.session.page, r.canary.session.page = landing.pageTarget, landing.pageTarget
 	stable := r.viewStable(ctx, landing)
 	for tries := 1; tries < briefRetries && stable.transient(); tries++ {
 		sleepUntil(ctx, r.stable.session.due)
@@ -125,24 +126,30 @@ var privateReasons = map[string]string{
 	classify.Redirect.String():     "redirects elsewhere",
 	classify.RedirectLoop.String(): "redirects in a loop",
 	classify.Empty.String():        "has lost its content",
+	classify.GraphQLError.String(): "returns GraphQL errors",
 	comparison.LostAsset:           "has a file or an API call that fails",
 	comparison.LostMediaType:       "returns another type of content",
 	comparison.LostCORS:            "no longer allows other origins",
 	comparison.NewException:        "throws an exception",
 }
 
-// withoutContent keeps only the kind of a loss that was seen behind the login.
-func withoutContent(found *loss) *loss {
+// withoutContent keeps only the kind of a loss that was seen behind the login, and an error status.
+func withoutContent(found *loss, w *view) *loss {
 	if found == nil || found == notSent {
 		return found
 	}
-	return &loss{symptom: found.symptom, what: cmp.Or(privateReasons[found.symptom], "fails")}
+	what := "fails"
+	if w.err == nil && w.status >= http.StatusBadRequest {
+		what = fmt.Sprintf("fails with status %d", w.status)
+	}
+	return &loss{symptom: found.symptom, what: cmp.Or(privateReasons[found.symptom], what)}
 }
 
-// hasSecret reports whether a URL or a body contains the password, as it is or in a usual encoding.
-func (e *explorer) hasSecret(text string) bool {
-	inQuery, _ := url.QueryUnescape(text) // empty if the text is not encoded like that
-	inPath, _ := url.PathUnescape(text)
-	inJSON := strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(text)
-	return slices.ContainsFunc([]string{text, inQuery, inPath, inJSON}, func(form string) bool { return strings.Contains(form, e.Secret) })
+// lacksLoginRequest reports whether the canary's login has a further step, which is not sent.
+func (r *run) lacksLoginRequest(canary *view) bool {
+	stable := r.stable.session.result.shown
+	if stable == nil || canary.shown == nil || canary.status != http.StatusUnauthorized {
+		return false
+	}
+	return slices.ContainsFunc(canary.shown.withheld, func(f file) bool { return f.Kind == browser.Data && !f.foreign && !stable.withholds(f) })
 }

@@ -9,104 +9,232 @@ import (
 	"strings"
 
 	"golang.org/x/net/html"
+	"golang.org/x/net/html/atom"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
+// The limits of one page.
 const (
-	maxLinks  = 500 // of one page
-	maxImages = 3
+	maxAnchors = 10_000
+	maxLinks   = 500 // that are compared with the other version's
+	maxImages  = 3
 )
 
 // markup is what a page shows as far as its HTML reveals.
 type markup struct {
-	text      text
-	links     []*url.URL
-	images    []asset
-	noFollow  bool
-	strayText bool // it has text before its doctype
+	text   text
+	lines  []string // with keepLines
+	links  []*url.URL
+	images []asset
+
+	base    *url.URL // nil if it is too long
+	anchors []discover.Anchor
+
+	textSize     int
+	hasContent   bool // any text, link, media or control
+	hasLinks     bool
+	inputs       int // password fields, and forms that are posted
+	noFollow     bool
+	strayText    bool // it has text before its doctype
+	complete     bool // it has the end tag of the body or the document
+	openElements int  // those that require an end tag, and have none
 }
 
-var (
-	// unseenElements have content that is not shown.
-	unseenElements = []string{"script", "style", "template", "noscript", "title", "iframe"}
-	// actionAttributes mark a link that does something else than open a page.
-	actionAttributes = []string{"download", "data-method", "data-turbo-method", "data-confirm"}
-	noFollow         = regexp.MustCompile(`(?i)\bnofollow\b|^none$`)
+// A depth is how much of a page's markup is read.
+type depth int
+
+const (
+	structureOnly depth = iota
+	withText
+	withLines
 )
 
-func readMarkup(page *url.URL, header http.Header, body []byte) markup {
-	m := markup{noFollow: slices.ContainsFunc(header.Values("X-Robots-Tag"), noFollow.MatchString)}
-	var visible strings.Builder
-	base, hasDoctype := page, false
-	unseen := 0 // the depth of unseenElements
-	tokens := html.NewTokenizer(bytes.NewReader(body))
-	for tokens.Next() != html.ErrorToken {
-		token := tokens.Token()
-		isUnseen := slices.Contains(unseenElements, token.Data)
-		switch {
-		case token.Type == html.StartTagToken && isUnseen:
-			unseen++
-		case token.Type == html.EndTagToken && isUnseen:
-			unseen = max(unseen-1, 0)
-		case unseen > 0:
-		case token.Type == html.DoctypeToken && !hasDoctype:
-			hasDoctype, m.strayText = true, strings.Trim(visible.String(), "\ufeff \t\r\n") != ""
-		case token.Type == html.TextToken:
-			visible.WriteString(token.Data + "\n")
-		case token.Data == "base" && base == page:
-			if target, err := page.Parse(attributesOf(token)["href"]); err == nil {
-				base = target
-			}
-		case len(token.Attr) > 0:
-			m.addElement(base, token)
+var (
+	noFollow      = regexp.MustCompile(`(?i)\bnofollow\b|^none$`)
+	refreshTarget = regexp.MustCompile(`(?i)^[\d.\s]*[;,]\s*url\s*=\s*['"]?([^'"]+)`)
+)
+
+// A markupReader reads a document in one pass.
+type markupReader struct {
+	markup
+	assets     []asset
+	hasScripts bool
+
+	page         *url.URL
+	depth        depth
+	tokens       *html.Tokenizer
+	fragments    strings.Builder // a line for each piece of text
+	blocks       strings.Builder // a line for each paragraph
+	open         map[atom.Atom]int
+	unseen       int // the nesting of elements whose content is not shown
+	hasDoctype   bool
+	hasImportMap bool
+}
+
+func readMarkup(page *url.URL, header http.Header, body []byte, d depth) *markupReader {
+	m := &markupReader{page: page, depth: d, tokens: html.NewTokenizer(bytes.NewReader(body)), open: map[atom.Atom]int{}}
+	m.base = page
+	m.noFollow = slices.ContainsFunc(header.Values("X-Robots-Tag"), noFollow.MatchString)
+	m.hasImportMap = bytes.Contains(body, []byte("importmap"))
+	for token := m.tokens.Next(); token != html.ErrorToken; token = m.tokens.Next() {
+		switch token {
+		case html.TextToken:
+			m.readText()
+		case html.DoctypeToken:
+			m.strayText = m.strayText || !m.hasDoctype && m.textSize > 0
+			m.hasDoctype = true
+		case html.StartTagToken, html.SelfClosingTagToken, html.EndTagToken:
+			m.readTag(token)
 		}
 	}
-	m.text = textOf(visible.String())
+	m.hasLinks = len(m.anchors) > 0
+	m.hasContent = m.hasContent || m.textSize > 0 || m.hasLinks
+	if d >= withText {
+		m.text, m.lines = textOf(m.fragments.String()), linesOf(m.blocks.String())
+	}
 	return m
 }
 
-func (m *markup) addElement(base *url.URL, token html.Token) {
-	attributes := attributesOf(token)
-	switch token.Data {
-	case "meta":
-		isForRobots := strings.EqualFold(attributes["name"], "robots")
-		m.noFollow = m.noFollow || isForRobots && noFollow.MatchString(attributes["content"])
-	case "a":
-		isAction := slices.ContainsFunc(token.Attr, func(a html.Attribute) bool { return slices.Contains(actionAttributes, a.Key) })
-		if isAction || noFollow.MatchString(attributes["rel"]) {
-			return
+func (m *markupReader) readText() {
+	if m.unseen > 0 {
+		return
+	}
+	m.textSize += len(bytes.TrimLeft(bytes.TrimSpace(m.tokens.Raw()), "\ufeff \t\r\n"))
+	if m.depth < withText {
+		return
+	}
+	content := m.tokens.Text()
+	m.fragments.Write(content)
+	m.fragments.WriteByte('\n')
+	if m.depth < withLines {
+		return
+	}
+	if m.open[atom.Pre] == 0 {
+		content = bytes.ReplaceAll(content, []byte("\n"), []byte(" "))
+	}
+	m.blocks.Write(content)
+}
+
+func (m *markupReader) readTag(token html.TokenType) {
+	name, hasAttributes := m.tokens.TagName()
+	element := atom.Lookup(name)
+	if m.depth == withLines {
+		m.blocks.WriteString(separatorOf(element))
+	}
+	if token == html.EndTagToken {
+		m.complete = m.complete || element == atom.Html || element == atom.Body
+		m.nest(element, -1)
+		return
+	}
+	m.hasScripts = m.hasScripts || element == atom.Script
+	m.hasContent = m.hasContent || isContent(element)
+	if hasAttributes && m.open[atom.Template] == 0 && m.base != nil {
+		m.readElement(element)
+	}
+	if token == html.StartTagToken {
+		m.nest(element, 1)
+	}
+}
+
+// nest opens or closes an element. It ignores an end tag that has no start tag.
+func (m *markupReader) nest(element atom.Atom, step int) {
+	if !requiresEndTag(element) || m.open[element]+step < 0 {
+		return
+	}
+	m.open[element] += step
+	m.openElements += step
+	if isUnseen(element) {
+		m.unseen += step
+	}
+}
+
+func (m *markupReader) readElement(element atom.Atom) {
+	switch element {
+	case atom.A:
+		m.readAnchor(attributesOf(m.tokens))
+	case atom.Base:
+		m.readBase(attributesOf(m.tokens).href)
+	case atom.Meta:
+		m.readMeta(attributesOf(m.tokens))
+	case atom.Script, atom.Link:
+		m.readAsset(referenceOf(element, attributesOf(m.tokens)))
+	case atom.Img:
+		m.readImage(attributesOf(m.tokens).src)
+	case atom.Form, atom.Input:
+		if a := attributesOf(m.tokens); a.method == "post" || a.kind == "password" {
+			m.inputs++
 		}
-		if target := resolve(base, attributes["href"]); target != nil && len(m.links) < maxLinks {
-			target.Fragment = "" // only a browser can open the route in it
-			m.links = append(m.links, target)
-		}
-	case "img":
-		target := resolve(base, attributes["src"])
-		isStatic := target != nil && classify.StaticExtension(target.Path) != ""
-		if isStatic && len(m.images) < maxImages {
-			m.images = append(m.images, newAsset(target, image))
-		}
+	}
+}
+
+// readBase uses only the first base element, as browsers do.
+func (m *markupReader) readBase(reference string) {
+	if reference == "" || m.base != m.page {
+		return
+	}
+	if len(reference) > discover.MaxURL {
+		m.base, m.anchors = nil, nil
+	} else if target, err := m.page.Parse(reference); err == nil {
+		m.base = target
+	}
+}
+
+func (m *markupReader) readAnchor(a attributes) {
+	reference, _, _ := strings.Cut(a.href, "#") // only a browser can open the route in a fragment
+	if a.isAction || len(m.anchors) == maxAnchors {
+		return
+	}
+	anchor := discover.Anchor{Reference: reference, NoFollow: a.rel != "" && noFollow.MatchString(a.rel)}
+	if reference != "" {
+		m.anchors = append(m.anchors, anchor)
+	}
+	if m.depth < withText || anchor.NoFollow || len(m.links) == maxLinks {
+		return
+	}
+	if target := resolve(m.base, a.href); target != nil {
+		target.Fragment = ""
+		m.links = append(m.links, target)
+	}
+}
+
+func (m *markupReader) readMeta(a attributes) {
+	m.noFollow = m.noFollow || a.name == "robots" && noFollow.MatchString(a.content)
+	if a.name != "refresh" || len(m.anchors) == maxAnchors {
+		return
+	}
+	if match := refreshTarget.FindStringSubmatch(a.content); match != nil {
+		m.anchors = append(m.anchors, discover.Anchor{Reference: match[1]})
+	}
+}
+
+func (m *markupReader) readAsset(reference string, kind assetKind) {
+	if reference == "" || len(m.assets) == maxReferences {
+		return
+	}
+	if kind == module && m.hasImportMap {
+		kind = mappedModule
+	}
+	if target, err := m.base.Parse(reference); err == nil {
+		m.assets = append(m.assets, newAsset(target, kind))
+	}
+}
+
+func (m *markupReader) readImage(reference string) {
+	if m.depth < withText || len(m.images) == maxImages {
+		return
+	}
+	if target := resolve(m.base, reference); target != nil && classify.StaticExtension(target.Path) != "" {
+		m.images = append(m.images, newAsset(target, image))
 	}
 }
 
 // resolve returns nil unless a reference leads to the same site, or to the visitor's own machine.
-// It keeps a fragment that names a route of a single-page site.
 func resolve(base *url.URL, reference string) *url.URL {
-	target, err := base.Parse(reference)
-	if reference == "" || len(reference) > maxURL || err != nil {
+	target := discover.Resolve(base, reference)
+	if target == nil || !classify.SameHost(base, target) && !classify.IsLocal(target) {
 		return nil
 	}
-	isNear := classify.SameHost(base, target) || classify.IsLocal(target)
-	if !isNear || !strings.HasPrefix(target.Scheme, "http") {
-		return nil
-	}
-	if !strings.HasPrefix(strings.TrimPrefix(target.Fragment, "!"), "/") {
-		target.Fragment = ""
-	}
-	if target.Path == "" {
-		target.Path = "/"
-	}
-	target.User = nil
 	return target
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
 
 const (
@@ -33,23 +35,58 @@ func (r *run) lostLinks(ctx context.Context, p *page, canary *view) *loss {
 	if !isAlike || !p.isPublic() || r.isAccepted(p, symptom) {
 		return nil
 	}
+	isSameLink := func(a, b *url.URL) bool { return linkName(stable, a) == linkName(canary, b) }
+	if slices.EqualFunc(stable.allLinks(), canary.allLinks(), isSameLink) {
+		return nil
+	}
 	before, after := r.linksOf(ctx, p, stable), r.linksOf(ctx, p, canary)
-	added, removed := linksOnlyIn(canary, after, stable, before), linksOnlyIn(stable, before, canary, after)
-	replacedGroup := min(len(added), len(removed)) >= classify.ManyRoutes && len(r.crawl.tested) < maxGroupLinks
-	replaced := 2*len(added) > len(after) && len(removed) > 0 || replacedGroup
+	added, gone := linksOnlyIn(canary, after, stable, before), linksOnlyIn(stable, before, canary, after)
+	replacedGroup := min(len(added), len(gone)) >= classify.ManyRoutes && len(r.crawl.tested) < maxGroupLinks
+	replaced := 2*len(added) > len(after) && len(gone) > 0 || replacedGroup
 	if !replaced && len(r.crawl.tested) >= maxNewLinks {
 		return nil
 	}
 	dead, mostly := r.deadLinks(ctx, r.canary, p, canary, added)
 	if replaced && mostly && len(dead) > 1 {
-		if _, wereDead := r.deadLinks(ctx, r.stable, p, stable, removed); !wereDead {
-			return &loss{symptom: symptom, what: "has dead links in place of working ones, such as " + dead[0]}
+		if _, wereDead := r.deadLinks(ctx, r.stable, p, stable, gone); !wereDead {
+			return &loss{symptom: symptom, what: "has dead links in place of working ones, such as " + dead[0].Link + ", which " + dead[0].Reason}
 		}
 	}
 	for _, link := range dead {
-		r.note("%s has a new link to %s", r.canary.name, link)
+		r.addDeadLink(link)
 	}
 	return nil
+}
+
+func (r *run) addDeadLink(link report.DeadLink) {
+	if !slices.ContainsFunc(r.dead, func(other report.DeadLink) bool { return other.Link == link.Link }) {
+		r.dead = append(r.dead, link)
+	}
+}
+
+// collectDeadLinks adds those of the crawl, and notes the ones that are not differences.
+func (r *run) collectDeadLinks() {
+	for _, p := range r.pages {
+		if p.outcome == differs || p.outcome == works { // the crawl has confirmed or refuted it
+			r.dead = slices.DeleteFunc(r.dead, func(link report.DeadLink) bool { return link.Link == r.nameOf(p) })
+		}
+		if !p.isMissing || !r.isLinkedBy(p, discover.Canary) || r.isAccepted(p, classify.NotFound.String()) {
+			continue
+		}
+		if link := r.crawl.frontier.Find(p.url); link.IsNew() || p.outcome == removed {
+			r.addDeadLink(report.DeadLink{Page: link.Source, Link: r.nameOf(p), Reason: p.absence})
+			if p.outcome == untested {
+				p.outcome, p.cause = deadLink, ""
+			}
+		}
+	}
+	for _, link := range r.dead[:min(len(r.dead), maxNewLinks)] {
+		which := "a new link"
+		if slices.ContainsFunc(r.pages, func(p *page) bool { return p.outcome == removed && r.nameOf(p) == link.Link }) {
+			which = "a link"
+		}
+		r.note("%s has %s to %s, which %s, on the page %s", r.canary.name, which, link.Link, link.Reason, link.Page)
+	}
 }
 
 // linksOnlyIn returns the links of a view that another view lacks.
@@ -63,7 +100,7 @@ func linksOnlyIn(w *view, links []*url.URL, other *view, otherLinks []*url.URL) 
 
 func linkName(w *view, link *url.URL) string {
 	if classify.SameHost(w.url, link) && !hasWrongScheme(w, link) {
-		return localName(link)
+		return discover.LocalName(link)
 	}
 	return link.String()
 }
@@ -74,11 +111,11 @@ func hasWrongScheme(w *view, link *url.URL) bool {
 }
 
 // deadLinks describes the dead ones in a sample of a view's links.
-func (r *run) deadLinks(ctx context.Context, v *variant, p *page, w *view, links []*url.URL) (dead []string, mostly bool) {
+func (r *run) deadLinks(ctx context.Context, v *variant, p *page, w *view, links []*url.URL) (dead []report.DeadLink, mostly bool) {
 	sample := links[:min(len(links), linkSample)]
 	for _, link := range sample {
 		if problem := r.testLink(ctx, v, p, w, link); problem != "" {
-			dead = append(dead, fmt.Sprintf("%.120s, which %s", linkName(w, link), problem))
+			dead = append(dead, report.DeadLink{Page: r.nameOf(p), Link: fmt.Sprintf("%.120s", linkName(w, link)), Reason: problem})
 		}
 	}
 	return dead, 2*len(dead) > len(sample)
@@ -98,7 +135,7 @@ func (r *run) testLink(ctx context.Context, v *variant, p *page, w *view, link *
 		return result.problem
 	}
 	linked := r.linkedPage(ctx, p, link)
-	got := v.get(ctx, w.endpoint, v.locate(linked.url), linked, 1)
+	got := v.get(ctx, w.endpoint, v.locate(linked.url), linked.pageTarget, 1)
 	isDead := slices.Contains([]classify.Symptom{classify.NotFound, classify.Failure, classify.RedirectLoop}, got.symptom)
 	if isDead && !got.throttled() {
 		problem = got.describe()

@@ -11,10 +11,11 @@ import (
 
 // An outline describes a JSON document without its values.
 type outline struct {
-	kind       string   // empty unless the document is valid and complete
-	keys       []uint32 // hashes
-	hasItems   bool     // it is a list with items, or has one near the top
-	emptyLists bool
+	kind               string   // empty unless the document is valid and complete
+	keys               []uint32 // hashes
+	hasItems           bool     // it is a list with items, or has one near the top
+	emptyLists         bool
+	hasData, hasErrors bool // as in a GraphQL response
 }
 
 const (
@@ -42,6 +43,8 @@ func outlineOf(body []byte) (o outline) {
 		o.kind = jsonList
 	case map[string]any:
 		o.kind = jsonObject
+		problems, _ := v["errors"].([]any)
+		o.hasData, o.hasErrors = v["data"] != nil, len(problems) > 0
 		keys := slices.Sorted(maps.Keys(v))
 		for _, key := range keys[:min(len(keys), maxKeys)] {
 			o.keys = append(o.keys, classify.Hash(key))

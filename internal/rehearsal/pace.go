@@ -3,6 +3,7 @@ package rehearsal
 import (
 	"context"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/backoff"
@@ -27,33 +28,49 @@ const (
 type pacer struct {
 	interval    time.Duration
 	hasVisitors bool
-	throttled   bool
+	unpaced     bool
+	slowdown    time.Duration // the pause after the variant has throttled a request
 	next        time.Time
 
-	latest *time.Time // the end of a request to either variant, because they may share a limiter
-	jitter *rand.Rand // keeps requests out of step with periodic traffic
+	mu     *sync.Mutex // shared by both variants, like the following
+	latest *time.Time  // the end of a request to either variant, because they may share a limiter
+	jitter *rand.Rand  // keeps requests out of step with periodic traffic
 }
 
-func newPacers(pages int) (stable, canary pacer) {
-	canary = pacer{interval: canaryInterval, latest: &time.Time{}, jitter: rand.New(rand.NewPCG(1, 1))}
+func newPacers(pages int, unpaced bool) (stable, canary pacer) {
+	canary = pacer{interval: canaryInterval, unpaced: unpaced, mu: &sync.Mutex{}, latest: &time.Time{}, jitter: rand.New(rand.NewPCG(1, 1))}
 	stable = canary
-	stable.hasVisitors = true
+	stable.hasVisitors = !unpaced
 	stable.interval = min(max(stableSpread/time.Duration(max(pages, 1)), minStableInterval), maxStableInterval)
 	return stable, canary
 }
 
 func (p *pacer) wait(ctx context.Context) {
-	sleepUntil(ctx, p.next)
-	if p.throttled {
-		sleepUntil(ctx, p.latest.Add(slowInterval+time.Duration(p.jitter.Int64N(int64(slowInterval/5)))))
+	p.mu.Lock()
+	turn := p.next
+	if p.isThrottled() {
+		pause := p.slowdown + time.Duration(p.jitter.Int64N(int64(p.slowdown/5)))
+		if slower := p.latest.Add(pause); slower.After(turn) {
+			turn = slower
+		}
+		*p.latest = turn // so that concurrent requests take turns
 	}
+	p.mu.Unlock()
+	sleepUntil(ctx, turn)
 }
+
+func (p *pacer) isThrottled() bool { return p.slowdown >= time.Millisecond }
 
 // record schedules the next request. Visitors get at least half of a worker's time.
 func (p *pacer) record(r *response) {
 	pause := time.Duration(r.requests)*p.interval - r.latency
 	if p.hasVisitors {
 		pause = max(pause, r.latency)
+	}
+	// Without visitors to protect, the pace recovers, so that one unavailable page does not slow all others.
+	if p.unpaced {
+		pause = 0
+		p.slowdown = p.slowdown * 3 / 4
 	}
 	*p.latest = time.Now()
 	p.next = p.latest.Add(pause)

@@ -2,10 +2,9 @@ package rehearsal
 
 import (
 	"net/http"
-	"net/url"
 
 	"github.com/dodona-project/dodona/internal/classify"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
 // An outcome is what the rehearsal concludes about a page.
@@ -15,6 +14,8 @@ const (
 	untested outcome = iota
 	works
 	differs
+	removed  // without being a difference
+	deadLink // neither version has the page, but the canary links to it
 )
 
 // A cause explains why a page is untested.
@@ -31,38 +32,47 @@ const (
 	acceptedChange    cause = "accepted difference or status"
 	notAPage          cause = "not a page of the site"
 	withheld          cause = "requires a request that is not sent"
+	emptyPage         cause = "empty page"
+	noBrowser         cause = "shows its content only in a browser"
+	notOpened         cause = "over the browser's page limit"
+	overLimit         cause = "over the page limit"
+	excluded          cause = "excluded"
+	mayAct            cause = "the URL suggests an action or has a token"
+	markedNoFollow    cause = "marked nofollow"
+	disallowed        cause = "forbidden by robots.txt"
+	sparedStable      cause = "may be faulty, and was not requested from stable"
 	// unconfirmed is a failure of the canary that could be neither proved nor explained. The
-	// rehearsal cannot pass with one.
+	// rehearsal cannot pass with one, unless the page is crawled.
 	unconfirmed cause = "unconfirmed failure"
 )
 
 // A page is one URL, with what the rehearsal has found out about it.
 type page struct {
-	*donav1.Page
-	url *url.URL
-
-	robots    *robots // set if the page was found through a link
-	loggedIn  bool    // it is opened with the test account
-	landing   bool    // it stands for the page that follows the login
-	fromLogin bool    // that page cannot be opened again
-	inBrowser bool
+	*pageTarget
 
 	outcome  outcome
 	cause    cause  // if untested
 	loss     *loss  // if it differs, or is unconfirmed
 	endpoint string // with the loss, if another endpoint works
+	absence  string // how the canary responds, if the page is removed or missing
 
-	reference *view // stable's latest response that the canary can be compared with
-	matched   bool  // an endpoint of the canary responds like reference, even if with a login page
-	accepted  bool  // it matches only because a difference is accepted
-	uneven    bool  // another endpoint does not
-	approved  *view // the canary's response, if the browser has found that it matches
+	matched  bool  // an endpoint of the canary responds like reference, even if with a login page
+	accepted bool  // it matches only because a difference is accepted
+	uneven   bool  // another endpoint does not
+	approved *view // the canary's response, if it matches although its markup may not
+
+	isAdded, isMissing   bool // it is not found on stable, or on the canary
+	failsOnStable        bool
+	hasChanged, wasSplit bool
+	isHTML               bool
+	announced            bool
 }
+
+// hasListedQuery reports whether the user gave the page a query, which may be a key.
+func (p *page) hasListedQuery() bool { return !p.isLinked() && p.url.RawQuery != "" }
 
 // isRequired reports whether the user chose the page, as opposed to visitors.
 func (p *page) isRequired() bool { return p.Listed || p.url.Path == "/" }
-
-func (p *page) isLinked() bool { return p.robots != nil }
 
 // isPublic reports whether the path may be shown. That of any other page may be confidential.
 func (p *page) isPublic() bool {
@@ -73,12 +83,12 @@ func (p *page) isPublic() bool {
 
 // exactName is what accepted differences are matched with. It may be confidential.
 func (p *page) exactName() string {
-	return classify.ExactPage(classify.Route(http.MethodGet, withInnerRoute(p.url).Path), classify.Query(p.url.RawQuery))
+	return classify.ExactPage(classify.Route(http.MethodGet, discover.WithInnerRoute(p.url).Path), classify.Query(p.url.RawQuery))
 }
 
 // route is the name under which a difference is accepted.
 func (p *page) route() string {
-	route := classify.Route(http.MethodGet, withInnerRoute(p.url).Path)
+	route := classify.Route(http.MethodGet, discover.WithInnerRoute(p.url).Path)
 	if p.isLinked() {
 		return classify.Page(route, classify.Query(p.url.RawQuery))
 	}

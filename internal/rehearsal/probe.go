@@ -20,6 +20,8 @@ const (
 	// take flakyTime together.
 	flakyAttempts = 20
 	flakyTime     = time.Minute
+
+	quickPause = 100 * time.Millisecond
 )
 
 // A probe compares one page on one endpoint of the canary. It stays open until match, skip or
@@ -41,7 +43,7 @@ type probe struct {
 
 // attempt requests a page from the canary, and from stable only if that is required.
 func (r *run) attempt(ctx context.Context, t *probe) {
-	defer func() { t.due = time.Now().Add(retryPause) }()
+	defer func() { t.due = time.Now().Add(r.pauseAfter(t)) }()
 	if t.loss == nil && !slices.Contains(r.canary.endpoints, t.endpoint) {
 		t.endpoint = r.canary.endpoints[0]
 	}
@@ -49,27 +51,58 @@ func (r *run) attempt(ctx context.Context, t *probe) {
 		r.canary.forgetBrokenAssets(t.endpoint)
 	}
 	r.reportProgress()
-	t.began = cmp.Or(t.began, time.Now())
-	canary := r.canary.viewWithAssets(ctx, t.endpoint, t.page)
-	if t.page.reference == nil && !r.askStable(ctx, t, canary) {
-		return
+	p := t.page
+	if t.began.IsZero() && r.mayRepeatTemplate(p) {
+		p.inBrowser = false
 	}
-	if canary.unreachable() || canary.rateLimited() {
+	t.began = cmp.Or(t.began, time.Now())
+	canary := r.canary.viewWithAssets(ctx, t.endpoint, p.pageTarget)
+	isBlocked := canary.unreachable() || canary.rateLimited()
+	crawlsCanaryOnly := p.crawled && !r.options.BothVersions
+	sparesStable := crawlsCanaryOnly && (isBlocked || !r.isSuspect(canary))
+	switch {
+	case p.reference == nil && !sparesStable && !r.askStable(ctx, t, canary):
+	case isBlocked:
 		r.block(t, canary)
-		return
+	case p.reference == nil:
+		r.addLinks(p, canary)
+		r.match(ctx, t, canary)
+	default:
+		r.evaluate(ctx, t, canary)
+	}
+}
+
+// pauseAfter returns the time until a probe's next attempt. Local versions that have had their time
+// to start need no pause to show that a loss repeats.
+func (r *run) pauseAfter(t *probe) time.Duration {
+	hasStarted := r.hasDifference() || r.options.Static
+	repeatsLoss := t.loss != nil && t.blocked == 0 && t.attempts <= minAttempts
+	if r.isUnpaced() && hasStarted && repeatsLoss {
+		return quickPause
+	}
+	return retryPause
+}
+
+// evaluate advances a probe with a view of the canary, once the page has a reference.
+func (r *run) evaluate(ctx context.Context, t *probe, canary *view) {
+	if !t.page.inBrowser && r.mayRepeatTemplate(t.page) {
+		r.openUnlessUnchanged(ctx, t.page, canary)
 	}
 	found, known := r.compare(ctx, t, canary)
+	r.addLinks(t.page, canary)
 	switch {
 	case ctx.Err() != nil, !known:
 	case found == notSent:
 		r.skip(t, withheld)
+	case found != nil && r.explain(ctx, t, found, canary):
 	case found != nil:
+		r.announce(t.page, found)
 		t.add(found, canary)
 		r.pursue(ctx, t, canary)
 	case t.limitHidesLoss(canary):
 		r.block(t, canary)
 	default:
-		r.match(t, canary)
+		r.match(ctx, t, canary)
 	}
 }
 
@@ -94,8 +127,12 @@ func (t *probe) add(found *loss, canary *view) {
 // they decide that, and the result is unknown while they may be disturbed.
 func (r *run) compare(ctx context.Context, t *probe, canary *view) (found *loss, known bool) {
 	p, stable := t.page, t.page.reference
+	usedLocalAPI := r.explorer.usesLocalAPI()
 	rendered := r.renderReference(ctx, t, canary)
-	hasNoAssets := canary.succeeded() && len(canary.assets) == 0
+	if r.explorer.usesLocalAPI() != usedLocalAPI { // the canary may now use it too
+		return nil, false
+	}
+	hasNoAssets := canary.succeeded() && len(canary.assets) == 0 && !p.crawled
 	needsAssets := !rendered && (canary.loaded.hasBroken() || hasNoAssets)
 	if needsAssets {
 		r.stable.loadAssets(ctx, stable)
@@ -105,15 +142,21 @@ func (r *run) compare(ctx context.Context, t *probe, canary *view) (found *loss,
 		return nil, false
 	}
 	found = r.anyLoss(ctx, t, canary)
-	if found != nil && r.moveToBrowser(p, canary) {
+	if found != nil && !p.crawled && r.moveToBrowser(p, canary) {
 		return nil, false
 	}
-	return found, found != nil || !needsAssets || !stable.loaded.disturbed
+	// A local version that serves its pages will not find a missing file later.
+	mayRecover := stable.loaded.disturbed && (!r.options.Unpaced || stable.loaded.failed)
+	return found, found != nil || !needsAssets || !mayRecover
 }
 
 // anyLoss is lossOf with the rules that consider other pages too.
 func (r *run) anyLoss(ctx context.Context, t *probe, canary *view) *loss {
 	p := t.page
+	if p.crawled {
+		return r.breakage(p, canary)
+	}
+	r.completeCORS(ctx, p, canary)
 	switch {
 	case p.landing && r.lacksLoginRequest(canary):
 		return notSent
@@ -128,9 +171,12 @@ func (r *run) anyLoss(ctx context.Context, t *probe, canary *view) *loss {
 
 // lossOf returns the first loss of a view that is not accepted.
 func (r *run) lossOf(p *page, w *view) *loss {
+	if p.crawled {
+		return r.breakage(p, w)
+	}
 	found := firstLoss(p.reference, w, func(symptom string) bool { return r.isAccepted(p, symptom) })
 	if p.loggedIn {
-		return withoutContent(found)
+		return withoutContent(found, w)
 	}
 	return found
 }
@@ -163,77 +209,4 @@ func (r *run) block(t *probe, canary *view) {
 	case r.hasWaited(t, coldStartTime):
 		r.unreachable = canary.err
 	}
-}
-
-// match closes a probe whose latest attempt had no loss.
-func (r *run) match(t *probe, canary *view) {
-	p := t.page
-	r.flaky = r.flaky || t.loss != nil
-	switch {
-	case !p.reference.succeeded():
-		r.skip(t, causeOf(p.reference))
-		return
-	case !canary.succeeded() && canary.redirect != nil:
-		r.skip(t, notFollowed)
-		return
-	case !canary.succeeded():
-		r.skip(t, acceptedChange)
-		return
-	case p.reference.requiresLogin():
-		p.outcome, p.cause = untested, loginRequired
-	default:
-		p.outcome, p.cause = works, ""
-	}
-	p.matched = true
-	if len(r.accepted) > 0 && firstLoss(p.reference, canary, func(string) bool { return false }) != nil {
-		p.accepted = true
-	}
-	r.close(t)
-	if canary.isRendered() {
-		p.approved = canary
-	}
-	if p.isPublic() && !p.loggedIn {
-		r.noteLimits(p, canary)
-		r.noteRendering(p, canary)
-	}
-}
-
-// noteLimits records what a matching page lacks, or what of it was not tested.
-func (r *run) noteLimits(p *page, canary *view) {
-	request := r.describeRequest(p, r.canary)
-	if lost := p.reference.outline.lostKeys(canary.outline); lost > 0 {
-		r.note("%s lacks %s of %s", request, plural(lost, "JSON key"), r.stable.name)
-	}
-	if canary.loaded.incomplete || canary.loaded.rateLimited {
-		r.note("%s has assets that were not loaded, because of a limit", request)
-	}
-	if broken := canary.loaded.broken; len(broken) > 0 {
-		r.note("the asset %.120s %s; that is accepted, or %s serves none like it either", broken[0].path, broken[0].problem, r.stable.name)
-	}
-}
-
-// skip closes a probe without a comparison. The result of another endpoint remains valid.
-func (r *run) skip(t *probe, why cause) {
-	p := t.page
-	if p.matched {
-		p.uneven = true
-		r.note("GET %s was not compared on %s: %s", r.nameOf(p), t.endpoint, why)
-	} else {
-		p.outcome, p.cause = untested, why
-	}
-	r.close(t)
-}
-
-// fail closes a probe whose loss remains.
-func (r *run) fail(t *probe, result outcome, why cause) {
-	p := t.page
-	p.outcome, p.cause, p.loss = result, why, t.loss
-	if p.matched {
-		p.endpoint = t.endpoint
-	}
-	r.close(t)
-}
-
-func (r *run) close(t *probe) {
-	r.open = slices.DeleteFunc(r.open, func(other *probe) bool { return other == t })
 }

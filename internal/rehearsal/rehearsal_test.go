@@ -403,7 +403,7 @@ func TestResponsesAreLimited(t *testing.T) {
 			hang(w, r)
 		}, 2},
 		"no response": {hang, 2},
-		"huge header": {respond("text/html", secret, "X-Large", strings.Repeat("a", maxHeader)), 2},
+		"huge header": {respond("text/html", secret, "X-Large", strings.Repeat("a", 64<<10)), 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := shop(site{"/about": c.handler})

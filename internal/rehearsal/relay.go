@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"io"
 	"maps"
 	"mime"
@@ -34,7 +36,10 @@ const (
 
 var errNotRelayed = errors.New("the response is too large, or a stream")
 
-func newLimiters() (stable, canary *rate.Limiter) {
+func newLimiters(unpaced bool) (stable, canary *rate.Limiter) {
+	if unpaced {
+		return rate.NewLimiter(rate.Inf, 1), rate.NewLimiter(rate.Inf, 1)
+	}
 	return rate.NewLimiter(stableRate, stableRate), rate.NewLimiter(canaryRate, canaryRate)
 }
 
@@ -42,7 +47,7 @@ func newLimiters() (stable, canary *rate.Limiter) {
 type relay struct {
 	variant  *variant
 	endpoint string
-	page     *page
+	page     *pageTarget
 	start    *url.URL
 	slots    chan struct{}
 
@@ -55,9 +60,12 @@ type relay struct {
 	loginStatus int // of the latest of those
 	data        map[string]*view
 	problems    map[string]string // by URL
+	code        uint32            // the sum of the checksums of its own scripts and style sheets
+	// undelivered is a request for the page's own script or data, and doubtful one that may be.
+	undelivered, doubtful string
 }
 
-func (v *variant) newRelay(endpoint string, p *page, start *url.URL) *relay {
+func (v *variant) newRelay(endpoint string, p *pageTarget, start *url.URL) *relay {
 	return &relay{
 		variant: v, endpoint: endpoint, page: p, start: start, slots: make(chan struct{}, maxConcurrent),
 		document: response{endpoint: endpoint, requested: start, url: start, symptom: classify.Failure, err: context.DeadlineExceeded},
@@ -72,13 +80,34 @@ func (y *relay) handle(ctx context.Context, r *browser.Request) *browser.Respons
 	case classify.SameHost(y.start, r.URL):
 		return y.ownFile(ctx, r)
 	case classify.IsLocal(r.URL):
-		return &browser.Response{}
+		return y.localFile(ctx, r)
 	}
-	return y.publicFile(ctx, r)
+	got := y.publicFile(ctx, r)
+	if got == nil {
+		y.noteUndelivered(r)
+	}
+	return got
 }
 
-// maySend applies to the site's own URLs. A page may read what every visitor's browser would,
-// unless the URL names an action.
+// noteUndelivered records a request without which the page may not show its content. A write, or a
+// request to another site, is often only for statistics.
+func (y *relay) noteUndelivered(r *browser.Request) {
+	if r.Kind != browser.Script && r.Kind != browser.Data {
+		return
+	}
+	isOwn := classify.SameHost(y.start, r.URL) || classify.IsLocal(r.URL)
+	isQuery := strings.Contains(r.Header.Get("Accept"), "json") || bytes.Contains(r.Body, []byte(`"query"`))
+	name := fmt.Sprintf("%.16s %.120s", r.Method, assetName(y.start, r.URL))
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	if isOwn && (r.Method == http.MethodGet || isQuery) {
+		y.undelivered = cmp.Or(y.undelivered, name)
+	}
+	y.doubtful = cmp.Or(y.doubtful, name)
+}
+
+// maySend applies to the site's own URLs. A page may load the code and data that every visitor's
+// browser would. It can do without an image whose URL names an action.
 func (y *relay) maySend(r *browser.Request) bool {
 	isPage := r.Kind == browser.Document || r.Kind == browser.Frame
 	isStart := r.URL.Path == y.start.Path && maps.EqualFunc(r.URL.Query(), y.start.Query(), slices.Equal)
@@ -91,10 +120,8 @@ func (y *relay) maySend(r *browser.Request) bool {
 		return true
 	case isPage:
 		return y.variant.mayFollow(y.page, y.start, r.URL)
-	case r.Kind != browser.Data && classify.StaticExtension(r.URL.Path) != "": // such as delete.svg
+	case r.Kind != browser.Image, classify.StaticExtension(r.URL.Path) != "": // such as delete.svg
 		return true
-	case r.Kind == browser.Script, r.Kind == browser.StyleSheet: // the query may list modules of any name
-		return !safepath.NamesAction(r.URL.Path)
 	}
 	values := slices.Concat(slices.Collect(maps.Values(r.URL.Query()))...)
 	return !slices.ContainsFunc(append(values, r.URL.Path), safepath.NamesAction)
@@ -156,15 +183,18 @@ func (y *relay) cacheKey(u *url.URL) assetKey {
 
 func (y *relay) ownFile(ctx context.Context, r *browser.Request) *browser.Response {
 	if !y.maySend(r) {
+		y.noteUndelivered(r)
 		return nil
 	}
 	isStatic := r.Kind != browser.Data && r.Kind != browser.Frame
 	if cached, found := y.variant.files.get(y.cacheKey(r.URL)); found && isStatic {
+		y.inspect(r, cached)
 		return cached
 	}
 	got, err := y.send(ctx, r)
 	switch {
 	case errors.Is(err, errNotRelayed), got.Status == http.StatusTooManyRequests:
+		y.noteUndelivered(r)
 		return nil
 	case got.Status != http.StatusOK:
 	case y.inspect(r, got) && isStatic:
@@ -182,6 +212,9 @@ func (y *relay) inspect(r *browser.Request, got *browser.Response) bool {
 		y.problems[r.URL.String()] = "returns HTML"
 		return false
 	}
+	if isCode {
+		y.code += crc32.ChecksumIEEE(got.Body)
+	}
 	key := newFile(y.start, browser.Resource{URL: r.URL}).key()
 	if r.Kind == browser.Data && r.Method == http.MethodGet && y.data[key] == nil {
 		call := response{requested: r.URL, url: r.URL}
@@ -197,7 +230,11 @@ func (y *relay) fileOf(r browser.Resource) file {
 	if r.Problem != "" {
 		y.variant.files.remove(y.cacheKey(r.URL))
 	}
-	return newFile(y.start, r)
+	f := newFile(y.start, r)
+	if y.variant.explorer.local.inUse() {
+		f.Problem = r.Problem
+	}
+	return f
 }
 
 // send passes a request to the relay's endpoint. It always returns a response.
@@ -206,11 +243,7 @@ func (y *relay) send(ctx context.Context, r *browser.Request) (*browser.Response
 	if err := v.limiter.Wait(ctx); err != nil {
 		return &browser.Response{}, errNotRelayed
 	}
-	r.Header.Del("Accept-Encoding")
-	r.Header.Set("User-Agent", r.Header.Get("User-Agent")+" "+userAgent)
-	if r.Header.Get("Accept-Language") == "" {
-		r.Header.Set("Accept-Language", "en-US,en")
-	}
+	y.completeHeader(r)
 	req := v.newRequest(ctx, y.endpoint, r.URL, y.page, r.Header)
 	req.Method = r.Method
 	if len(r.Body) > 0 {

@@ -3,18 +3,15 @@ package rehearsal
 import (
 	"cmp"
 	"context"
-	"math"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/dodona-project/dodona/internal/browser"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
-
-// rememberedInBrowser is how many remembered pages the browser opens. It opens the others only if
-// their markup differs.
-const rememberedInBrowser = 30
 
 // A rendering is what the browser has shown for a page.
 type rendering struct {
@@ -22,7 +19,10 @@ type rendering struct {
 	document *view // the last one that the page navigated to
 	url      *url.URL
 	text     text
+	lines    []string // with keepLines
 	links    []*url.URL
+	code     uint32 // identifies its own scripts and style sheets
+	lacks    string // a request for its content that was not sent
 	files    []file
 	withheld []file
 	data     map[string]*view // the responses to its API calls, by the key of the file
@@ -36,58 +36,8 @@ func (w *view) isRendered() bool {
 	return w.shown != nil && w.shown.Crash == "" && w.shown.document.isHTML()
 }
 
-func (r *run) selectForBrowser() {
-	remembered := 0
-	for _, p := range r.pages {
-		if !p.isRequired() && cmp.Or(p.MediaType, mediaHTML) == mediaHTML {
-			remembered++
-		}
-		p.inBrowser = r.explorer.Browser != nil && (p.isRequired() || remembered <= rememberedInBrowser)
-	}
-}
-
-// moveToBrowser reports whether the browser has yet to decide about a page whose markup differs.
-func (r *run) moveToBrowser(p *page, canary *view) bool {
-	if r.explorer.Browser == nil || p.inBrowser || !canary.isHTML() {
-		return false
-	}
-	p.inBrowser = true
-	return true
-}
-
-// isApproved reports whether a response is like one that the browser has found to work.
-func (p *page) isApproved(w *view) bool {
-	return p.approved != nil && firstLoss(p.approved, w, func(string) bool { return false }) == nil
-}
-
-// expectedText makes the browser wait for late content, once a page is known to have some.
-func (p *page) expectedText() int {
-	if p.reference == nil || !p.reference.isRendered() {
-		return minText / 4
-	}
-	return p.reference.shown.text.length
-}
-
-// renderReference reports whether the browser has shown a page of both variants. Otherwise the
-// markup decides, which requires the canary's assets.
-func (r *run) renderReference(ctx context.Context, t *probe, canary *view) bool {
-	if canary.shown == nil {
-		return false
-	}
-	stable := t.page.reference
-	expected := canary.shown.text.length / 2
-	if t.loss != nil { // stable may have the same fault a moment later
-		expected = math.MaxInt
-	}
-	r.stable.render(ctx, t.page, stable, max(expected, minText/4))
-	if canary.isRendered() && !stable.isRendered() {
-		r.canary.loadAssets(ctx, canary)
-	}
-	return stable.isRendered() && canary.isRendered()
-}
-
 // render opens the page of a view in the browser, if that applies.
-func (v *variant) render(ctx context.Context, p *page, w *view, expectedText int) {
+func (v *variant) render(ctx context.Context, p *pageTarget, w *view, expectedText int) {
 	if !p.inBrowser || !w.isHTML() || w.shown != nil {
 		return
 	}
@@ -126,7 +76,14 @@ func (v *variant) open(ctx context.Context, tab browser.Tab, via *relay, visit b
 	v.requests += via.requests
 	s.document = v.summarize(via.page, via.document)
 	s.url = cmp.Or(resolve(via.start, s.URL), via.start)
-	s.text = textOf(s.Text)
+	s.document.anchors, s.document.lines = nil, nil
+	s.text, s.code, s.lacks = textOf(s.Text), via.code, via.undelivered
+	if s.text.length < minText/4 {
+		s.lacks = cmp.Or(s.lacks, via.doubtful)
+	}
+	if v.keepsLines(via.page) {
+		s.lines = linesOf(s.Text)
+	}
 	for _, link := range s.Links[:min(len(s.Links), maxLinks)] {
 		if target := resolve(via.start, link); target != nil {
 			s.links = append(s.links, target)
@@ -146,7 +103,7 @@ func (v *variant) open(ctx context.Context, tab browser.Tab, via *relay, visit b
 // rememberFaults lets an old fault on one page of stable excuse it on the others, because a page
 // with changing content may not show it every time.
 func (s *rendering) rememberFaults() {
-	for _, exception := range slices.Concat(s.Exceptions, s.LateExceptions) {
+	for _, exception := range s.allExceptions() {
 		s.faults[signatureOf(exception)] = true
 	}
 	for _, f := range s.files {
@@ -156,54 +113,37 @@ func (s *rendering) rememberFaults() {
 	}
 }
 
-// mayPicture excludes the pages whose content may be confidential. A listed query may be a key.
-func (r *run) mayPicture(p *page) bool {
-	hasListedQuery := !p.isLinked() && p.url.RawQuery != ""
-	isOpen := p.isPublic() && !p.loggedIn && !hasListedQuery
-	return r.explorer.Browser != nil && isOpen && p.reference.isHTML()
+func (s *rendering) withholds(f file) bool {
+	return slices.ContainsFunc(s.withheld, func(other file) bool { return other.route == f.route })
 }
 
-// pictures opens a page of both variants once more.
-func (r *run) pictures(ctx context.Context, p *page) (stable, canary []byte) {
-	take := func(v *variant, endpoint string) []byte {
-		visit := browser.Visit{PictureWidth: r.explorer.PictureWidth}
-		if v == r.stable {
-			visit.MinText = p.expectedText() / 2
-		}
-		return v.openInNewTab(ctx, v.newRelay(endpoint, p, v.locate(p.url)), visit).Picture
-	}
-	return take(r.stable, p.reference.endpoint), take(r.canary, cmp.Or(p.endpoint, r.canary.endpoints[0]))
+// isSlow reports whether a page comes close to the time limit, as on a busy machine.
+func (s *rendering) isSlow() bool { return s.Took-s.Waited > browser.PageTime*2/3 }
+
+// route returns the URL of the page, with the route of a single-page site as part of its path.
+func (s *rendering) route() *url.URL { return discover.WithInnerRoute(s.url) }
+
+func (s *rendering) isEntryPage() bool { return classify.IsEntryPage(s.route()) }
+
+func (s *rendering) loadsCode() bool {
+	working, _ := tally(s.files, func(f file) bool { return f.Kind == browser.Script || f.Kind == browser.StyleSheet })
+	return working > 0
 }
 
-// noteRendering records what the browser saw on a matching page, but is no difference.
-func (r *run) noteRendering(p *page, canary *view) {
-	stable := p.reference
-	switch {
-	case canary.shown == nil:
-		return
-	case !stable.isRendered() || !canary.isRendered():
-		r.note("GET %s does not load in the browser, so only its markup was compared", r.nameOf(p))
-		return
-	case stable.shown.text.length == 0 && len(stable.shown.withheld) > 0:
-		r.note("GET %s shows no text on %s without %.120s, which is not requested", r.nameOf(p), r.stable.name, stable.shown.withheld[0].name)
-	}
-	for _, exception := range slices.Concat(canary.shown.Exceptions, canary.shown.LateExceptions) {
-		if !stable.shown.faults[signatureOf(exception)] {
-			r.noteOnce(p, "throws "+printable(exception))
-			break
-		}
-	}
-	for _, f := range canary.shown.files {
-		if isNewlyBroken(f, stable.shown.files, canary.shown.files) {
-			r.noteOnce(p, f.describe())
-			break
-		}
-	}
+// variableWords change between builds or visits: minified names, numbers and URLs.
+var variableWords = regexp.MustCompile(`https?://\S+|\w*\d\w*|\b\w{1,2}\b|\$`)
+
+func signatureOf(exception string) string { return variableWords.ReplaceAllString(exception, "") }
+
+func (s *rendering) allExceptions() []string {
+	return slices.Concat(s.Exceptions, s.CaughtExceptions, s.LateExceptions)
 }
 
-// noteOnce names only the first page of the canary that has a fault.
-func (r *run) noteOnce(p *page, what string) {
-	if !slices.ContainsFunc(r.notes, func(note string) bool { return strings.HasSuffix(note, what) }) {
-		r.note("%s %s", r.describeRequest(p, r.canary), what)
+// picture returns a screenshot of a page, or nil.
+func (v *variant) picture(ctx context.Context, endpoint string, p *pageTarget, width int) []byte {
+	visit := browser.Visit{PictureWidth: width}
+	if v.isStable {
+		visit.MinText = p.expectedText() / 2
 	}
+	return v.openInNewTab(ctx, v.newRelay(endpoint, p, v.locate(p.url)), visit).Picture
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -13,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
 // notSent stands for a loss that the rehearsal may have caused itself. The page is then untested.
@@ -30,13 +29,6 @@ func lacksRequest(stable, canary *rendering) bool {
 	needsTime := canary.Unfinished && stable.isSlow()
 	return needsMore && !failedFirst || needsTime
 }
-
-func (s *rendering) withholds(f file) bool {
-	return slices.ContainsFunc(s.withheld, func(other file) bool { return other.route == f.route })
-}
-
-// isSlow reports whether a page comes close to the time limit, as on a busy machine.
-func (s *rendering) isSlow() bool { return s.Took-s.Waited > browser.PageTime*2/3 }
 
 func unlessWithheld(found *loss, stable, canary *view) *loss {
 	if found != nil && lacksRequest(stable.shown, canary.shown) {
@@ -61,19 +53,14 @@ func lostInBrowser(stable, canary *view) *loss {
 func lostToLoginForm(stable, canary *view) *loss {
 	before, after := stable.shown, canary.shown
 	switch {
-	case canary.excusedRedirect, before.Password, before.isEntryPage():
+	case canary.excusedRedirect, before.Password, before.isEntryPage(), movedToOrdinaryPage(stable, canary):
 	case after.isEntryPage():
-		return unlessWithheld(&loss{symptom: classify.Redirect.String(), what: "navigates to " + routeOf(after.route())}, stable, canary)
+		return unlessWithheld(&loss{symptom: classify.Redirect.String(), what: "navigates to " + discover.Route(after.route())}, stable, canary)
 	case after.Password && !before.text.isMostlyIn(after.text):
 		return unlessWithheld(&loss{symptom: classify.Denied.String(), what: "asks for a password"}, stable, canary)
 	}
 	return nil
 }
-
-// route returns the URL of the page, with the route of a single-page site as part of its path.
-func (s *rendering) route() *url.URL { return withInnerRoute(s.url) }
-
-func (s *rendering) isEntryPage() bool { return classify.IsEntryPage(s.route()) }
 
 func lostFiles(stable, canary *view) *loss {
 	before, after := stable.shown, canary.shown
@@ -83,11 +70,6 @@ func lostFiles(stable, canary *view) *loss {
 	}
 	return found
 }
-
-// variableWords change between builds or visits: minified names, numbers and URLs.
-var variableWords = regexp.MustCompile(`https?://\S+|\w*\d\w*|\b\w{1,2}\b|\$`)
-
-func signatureOf(exception string) string { return variableWords.ReplaceAllString(exception, "") }
 
 // newException requires more kinds of exception than stable has, because a new build may word an
 // old one differently.
@@ -106,6 +88,28 @@ func newException(stable, canary *view) *loss {
 		return nil
 	}
 	return &loss{symptom: comparison.NewException, what: "throws " + printable(after.Exceptions[at])}
+}
+
+// caughtException finds a component that a framework has left out after an error. Pages also log
+// harmless errors, so one counts only if text or controls are gone too.
+func caughtException(stable, canary *view) *loss {
+	before, after := stable.shown, canary.shown
+	at := slices.IndexFunc(after.CaughtExceptions, func(exception string) bool { return !before.faults[signatureOf(exception)] })
+	isNew := at >= 0 && len(after.CaughtExceptions) > len(before.CaughtExceptions)
+	hasLess := after.Controls < before.Controls || len(after.text.lines) < len(before.text.lines) && after.text.length < before.text.length
+	lacksStream := after.Streams && !before.Streams
+	if !isNew || !hasLess || lacksStream {
+		return nil
+	}
+	return &loss{symptom: comparison.NewException, what: "loses content after " + printable(after.CaughtExceptions[at])}
+}
+
+// blankWindow finds text that is in the window, but that a visitor cannot see for any reason.
+func blankWindow(stable, canary *view) *loss {
+	if stable.shown.Blank || !canary.shown.Blank || !canary.shown.TextInWindow {
+		return nil
+	}
+	return unlessWithheld(&loss{symptom: classify.Empty.String(), what: "shows a blank window"}, stable, canary)
 }
 
 // printable keeps the control characters of a page out of terminals and logs.
@@ -134,11 +138,6 @@ func lostStyles(stable, canary *view) *loss {
 		found = &loss{symptom: comparison.LostAsset, what: "shows another page, without any script or style sheet"}
 	}
 	return unlessWithheld(found, stable, canary)
-}
-
-func (s *rendering) loadsCode() bool {
-	working, _ := tally(s.files, func(f file) bool { return f.Kind == browser.Script || f.Kind == browser.StyleSheet })
-	return working > 0
 }
 
 func lostText(stable, canary *view) *loss {

@@ -3,7 +3,6 @@ package rehearsal
 import (
 	"crypto/rand"
 	"net/http"
-	"net/url"
 	"strings"
 	"testing"
 
@@ -104,17 +103,4 @@ func TestBrowserRules(t *testing.T) {
 	expect(t, withScript(respond("text/plain", "f()", "X-Content-Type-Options", "nosniff")), breach, "text/plain", "asset:GET /")
 	expect(t, withScript(respond("text/html", "\n<!doctype html>")), breach, "returns HTML", "asset:GET /")
 	expect(t, withScript(respond("text/html", "f()")), pass, "3 pages")
-}
-
-func TestAssetURLsAreLimited(t *testing.T) {
-	for _, length := range []int{1000, 100_000} {
-		body := `<base href="/` + strings.Repeat("a", length) + `/">` + strings.Repeat("<script src=a></script>", 500)
-		total := 0
-		for _, a := range findAssets(&url.URL{Scheme: "https", Host: "example.com"}, []byte(body)) {
-			total += len(a.url.String())
-		}
-		if total > 256<<10 {
-			t.Errorf("the URLs have %d bytes", total)
-		}
-	}
 }

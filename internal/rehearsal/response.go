@@ -1,16 +1,19 @@
 package rehearsal
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -39,6 +42,19 @@ type response struct {
 func (r *response) succeeded() bool { return r.symptom == classify.None && r.status/100 == 2 }
 
 func (r *response) unreachable() bool { return errors.As(r.err, &dialError{}) }
+
+// speaksOtherProtocol reports whether the server replied with something else than HTTP/1, such as gRPC.
+func (r *response) speaksOtherProtocol() bool {
+	return r.err != nil && strings.Contains(r.err.Error(), "malformed HTTP") // net/http has no value for it
+}
+
+// hasSameContent reports whether two responses have succeeded with the same body at the same path.
+func (r *response) hasSameContent(other *response) bool {
+	isSamePage := r.url.RequestURI() == other.url.RequestURI() && r.mediaType == other.mediaType
+	hasSameRules := slices.Equal(r.header["X-Robots-Tag"], other.header["X-Robots-Tag"])
+	isAlike := isSamePage && hasSameRules && bytes.Equal(r.body, other.body)
+	return r.succeeded() && other.succeeded() && isAlike
+}
 
 // rateLimited reports whether the rehearsal's own requests kept it from seeing the page.
 func (r *response) rateLimited() bool {
@@ -93,10 +109,5 @@ func (r *response) describeRedirect() string {
 	if classify.LeavesSite(r.requested, to) {
 		return fmt.Sprintf("redirects to %.100s", to.Scheme+"://"+to.Host)
 	}
-	return "redirects to " + routeOf(to)
-}
-
-// routeOf names a path without its IDs and tokens.
-func routeOf(u *url.URL) string {
-	return strings.TrimPrefix(classify.Route(http.MethodGet, u.Path), "GET ")
+	return "redirects to " + discover.Route(to)
 }

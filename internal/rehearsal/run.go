@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"time"
+
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
 
 const (
@@ -19,16 +21,21 @@ const (
 	maxOpen = 32
 	// A sweep alternates between new probes and open ones, for up to turnTime each.
 	turnTime = 4 * time.Second
+
+	maxKeptNotes = 500
 )
 
-// A run is one rehearsal. It compares one page at a time.
+// A run is one rehearsal. Apart from the crawl's requests, it compares one page at a time.
 type run struct {
 	stable, canary *variant
 	site           *url.URL // its first page
 	pages          []*page
 	accepted       []string
 	warmup         time.Duration
+	options        Options
 	began          time.Time
+	// No page is begun after beginUntil, or after reportUntil if one differs.
+	beginUntil, reportUntil time.Time
 
 	explorer         *explorer
 	crawl            crawl
@@ -37,15 +44,25 @@ type run struct {
 	moves            moves
 	invented         map[string]*catchAll // by host
 	open             []*probe
+	isFinishing      bool
 	flaky            bool  // a request has failed and then succeeded
 	unreachable      error // of the canary's last endpoint
 	trendInterrupted bool  // stable became unavailable for its confirmation
 	loginProblem     string
-	notes            []string
+	differences      int
+
+	taken                        map[string]bool // the URLs that the crawl need not request
+	openedKinds, staticTemplates map[string]bool // see rememberTemplate
+
+	basePath string
+	notes    []string
+	dead     []report.DeadLink
+	changes  *report.Changes
+	coverage report.Coverage
 }
 
 func (r *run) note(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(r.notes, text) {
+	if text := fmt.Sprintf(format, args...); len(r.notes) < maxKeptNotes && !slices.Contains(r.notes, text) {
 		r.notes = append(r.notes, text)
 	}
 }
@@ -56,9 +73,19 @@ func (r *run) pagesWhere(matches func(*page) bool) []*page {
 
 func isDifferent(p *page) bool { return p.outcome == differs }
 
-func isUnconfirmed(p *page) bool { return p.cause == unconfirmed }
+func isUnconfirmed(p *page) bool { return p.cause == unconfirmed && !p.crawled }
 
-func (r *run) hasDifference() bool { return slices.ContainsFunc(r.pages, isDifferent) }
+func (r *run) hasDifference() bool { return r.differences > 0 }
+
+// firstPage requires that some page is not excluded.
+func (r *run) firstPage() *page {
+	return r.pages[slices.IndexFunc(r.pages, func(p *page) bool { return p.first })]
+}
+
+// isUnpaced reports whether requests need no pauses at the moment.
+func (r *run) isUnpaced() bool {
+	return r.options.Unpaced && !r.stable.pacer.isThrottled() && !r.canary.pacer.isThrottled()
+}
 
 // mayPass reports whether nothing so far prevents a pass.
 func (r *run) mayPass() bool {
@@ -104,7 +131,7 @@ func (r *run) scaled(limit time.Duration) time.Duration {
 // sweep decides probes, and returns how many it did not begin.
 func (r *run) sweep(ctx context.Context, waiting []*probe) (left int) {
 	canBegin := func() bool {
-		hasTime := time.Since(r.began) < r.scaled(pageTime)+r.warmup && ctx.Err() == nil
+		hasTime := time.Now().Before(r.beginUntil) && ctx.Err() == nil
 		return hasTime && len(waiting) > 0 && len(r.open) < maxOpen
 	}
 	for ctx.Err() == nil && r.unreachable == nil {
@@ -113,6 +140,9 @@ func (r *run) sweep(ctx context.Context, waiting []*probe) (left int) {
 			r.attempt(ctx, waiting[0])
 		}
 		r.retry(ctx)
+		if len(waiting) == 0 && r.mayLeaveOpen() {
+			return 0
+		}
 		more := canBegin()
 		if r.isFinished(more) {
 			break
@@ -123,6 +153,24 @@ func (r *run) sweep(ctx context.Context, waiting []*probe) (left int) {
 	}
 	r.closeProbes(waiting)
 	return len(waiting)
+}
+
+// mayLeaveOpen reports whether the open probes can wait for a later sweep. Local versions are
+// crawled meanwhile, so that every broken page is shown early.
+func (r *run) mayLeaveOpen() bool {
+	isUrgent := func(t *probe) bool { return !t.page.isLinked() || t.loss == nil }
+	hasRoom := len(r.open) < maxOpen/2 && !r.isFinishing
+	return r.options.Unpaced && hasRoom && !slices.ContainsFunc(r.open, isUrgent)
+}
+
+// finishProbes decides the probes that earlier sweeps have left open.
+func (r *run) finishProbes(ctx context.Context) {
+	r.isFinishing = true
+	r.sweep(ctx, nil)
+}
+
+func (r *run) isOpen(p *page) bool {
+	return slices.ContainsFunc(r.open, func(t *probe) bool { return t.page == p })
 }
 
 // retry prefers the oldest probes, so that some are decided however slow the pages are.
@@ -147,7 +195,7 @@ func (r *run) isFinished(canBegin bool) bool {
 		return !canBegin && len(r.open) == 0
 	}
 	isNew := func(t *probe) bool { return t.loss != nil && t.streak < minAttempts }
-	return time.Since(r.began) >= r.scaled(reportTime) || !canBegin && !slices.ContainsFunc(r.open, isNew)
+	return !time.Now().Before(r.reportUntil) || !canBegin && !slices.ContainsFunc(r.open, isNew)
 }
 
 // closeProbes gives an outcome to the pages that a sweep leaves undecided.

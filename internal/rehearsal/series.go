@@ -47,7 +47,8 @@ type series struct {
 	busy      time.Duration
 	failures  []failure
 	latencies []time.Duration
-	limited   bool // by status 429
+	byPage    map[*page][]time.Duration // the latencies
+	limited   bool                      // by status 429
 }
 
 // A failure is a response with any loss.
@@ -60,13 +61,13 @@ type failure struct {
 
 // findTrend returns a loss of the whole service that remains after the canary has had time to start.
 func (r *run) findTrend(ctx context.Context) *loss {
-	pages := r.pagesWhere(func(p *page) bool { return p.matched && !p.uneven && p.mayRepeat() })
+	pages := r.pagesWhere(func(p *page) bool { return p.matched && !p.uneven && r.mayRepeat(p) })
 	if len(pages) == 0 {
 		return nil
 	}
 	pages = cheapest(pages)
-	var alone series
-	for ctx.Err() == nil && !alone.suffices(r.canary.pacer.throttled) {
+	alone := series{byPage: map[*page][]time.Duration{}}
+	for ctx.Err() == nil && !alone.suffices(r.canary.pacer.isThrottled()) {
 		r.extend(ctx, &alone, r.canary, r.nextPage(pages, alone.requests))
 	}
 	r.stable.pacer.interval = pairInterval
@@ -80,13 +81,25 @@ func (r *run) findTrend(ctx context.Context) *loss {
 	case alone.limited:
 		r.note("a rate limit ended the repeated requests after %d", alone.requests)
 	}
-	return r.compareLatency(ctx, pages, alone)
+	if trend := r.compareLatency(ctx, pages, alone.latencies); trend != nil {
+		return trend
+	}
+	// The median of all pages hides one slow route of an API.
+	for _, p := range pages {
+		if !p.loggedIn {
+			continue
+		}
+		if trend := r.compareLatency(ctx, []*page{p}, alone.byPage[p]); trend != nil {
+			trend.what += " for GET " + r.nameOf(p)
+			return trend
+		}
+	}
+	return nil
 }
 
-// mayRepeat excludes the pages for which many requests are most likely to have an effect.
-func (p *page) mayRepeat() bool {
-	hasLinkedQuery := p.isLinked() && p.url.RawQuery != ""
-	return !p.loggedIn && !hasLinkedQuery
+// mayRepeat allows only pages that the user listed or visitors use, because a link may have an effect.
+func (r *run) mayRepeat(p *page) bool {
+	return !p.isLinked() && !r.stable.usesForm(p.pageTarget) && p.reference != nil
 }
 
 // cheapest leaves out the pages that would use up the time of a series, and load the application.
@@ -114,7 +127,7 @@ func (s *series) suffices(throttled bool) bool {
 
 // extend requests a page from a variant's next endpoint, and reports whether it saw the page.
 func (r *run) extend(ctx context.Context, s *series, v *variant, p *page) bool {
-	w := v.view(ctx, v.endpoints[s.requests%len(v.endpoints)], p)
+	w := v.view(ctx, v.endpoints[s.requests%len(v.endpoints)], p.pageTarget)
 	s.requests++
 	s.busy += w.latency
 	switch found := r.lossOf(p, w); {
@@ -128,6 +141,9 @@ func (r *run) extend(ctx context.Context, s *series, v *variant, p *page) bool {
 		s.failures = append(s.failures, failure{found, p, w.endpoint, w.status})
 	case w.succeeded():
 		s.latencies = append(s.latencies, w.latency)
+		if s.byPage != nil {
+			s.byPage[p] = append(s.byPage[p], w.latency)
+		}
 	}
 	return true
 }
@@ -197,7 +213,7 @@ func (r *run) compareFailures(ctx context.Context, pages []*page) *loss {
 	case canary.onlyReturns(http.StatusForbidden), sharedQuota:
 		r.note("a quota ended the repeated requests")
 	case failsMore:
-		return &loss{canary.typicalFailure().symptom, r.describeFailures(canary), fmt.Sprintf("fails %d", alike)}
+		return &loss{symptom: canary.typicalFailure().symptom, what: r.describeFailures(canary), stable: fmt.Sprintf("fails %d", alike)}
 	case failed > 0:
 		r.note("%s %s, and %s fails %d", r.canary.name, r.describeFailures(canary), r.stable.name, alike)
 	}
@@ -224,15 +240,15 @@ func (r *run) describeFailures(canary series) string {
 }
 
 // compareLatency measures stable again only if the canary seems slower than its first responses.
-func (r *run) compareLatency(ctx context.Context, pages []*page, alone series) *loss {
-	if len(alone.latencies) < minRequests || classify.Covers(r.accepted, classify.Slow.String()) {
+func (r *run) compareLatency(ctx context.Context, pages []*page, latencies []time.Duration) *loss {
+	if len(latencies) < minRequests || classify.Covers(r.accepted, classify.Slow.String()) {
 		return nil
 	}
 	var first []time.Duration
 	for _, p := range pages {
 		first = append(first, p.reference.latency)
 	}
-	if median(alone.latencies)-median(first) < minSlowdown/2 || r.slowdown(ctx, pages) == nil {
+	if median(latencies)-median(first) < minSlowdown/2 || r.slowdown(ctx, pages) == nil {
 		return nil
 	}
 	sleepUntil(ctx, r.began.Add(max(slowStartTime, r.warmup)))
@@ -252,7 +268,7 @@ func (r *run) slowdown(ctx context.Context, pages []*page) *loss {
 	if !classify.IsSlow(after, before) || after-before < minSlowdown {
 		return nil
 	}
-	return &loss{classify.Slow.String(), fmt.Sprintf("takes a median of %s", after), fmt.Sprintf("takes %s", before)}
+	return &loss{symptom: classify.Slow.String(), what: fmt.Sprintf("takes a median of %s", after), stable: fmt.Sprintf("takes %s", before)}
 }
 
 func median(values []time.Duration) time.Duration {

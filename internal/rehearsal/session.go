@@ -5,11 +5,11 @@ import (
 	"math"
 	"net/http"
 	"net/url"
-	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 
 // A session is the test account's tab on one endpoint of a variant.
 type session struct {
-	page *page // with the form
+	page *pageTarget // with the form
 	peer *session
 	form text // of that page
 
@@ -43,13 +43,13 @@ func (s *session) end() {
 	}
 }
 
-func (v *variant) usesForm(p *page) bool { return p.loggedIn && v.settings.Login.GetPage() != "" }
+func (v *variant) usesForm(p *pageTarget) bool { return p.loggedIn && v.settings.Login.GetPage() != "" }
 
 // viewInSession opens a page as the test account. If that cannot log in, it returns why.
-func (v *variant) viewInSession(ctx context.Context, endpoint string, p *page) *view {
+func (v *variant) viewInSession(ctx context.Context, endpoint string, p *pageTarget) *view {
 	s := &v.session
 	// Only a new login on stable confirms that logging in fails on the canary alone.
-	confirmsLogin := v.pacer.hasVisitors && s.peer.tab == nil && s.peer.at.After(s.at)
+	confirmsLogin := v.isStable && s.peer.tab == nil && s.peer.at.After(s.at)
 	repeatsLogin := p.reference != nil && (s.landing == nil || p.fromLogin)
 	needsNewLogin := p.landing && (confirmsLogin || repeatsLogin)
 	if s.tab == nil || needsNewLogin {
@@ -75,7 +75,7 @@ func (v *variant) viewInSession(ctx context.Context, endpoint string, p *page) *
 	return w
 }
 
-func (v *variant) openInSession(ctx context.Context, p *page) *view {
+func (v *variant) openInSession(ctx context.Context, p *pageTarget) *view {
 	s := &v.session
 	target := v.locate(p.url)
 	if p.landing {
@@ -85,7 +85,7 @@ func (v *variant) openInSession(ctx context.Context, p *page) *view {
 		return s.result
 	}
 	visit := browser.Visit{MinText: p.expectedText()}
-	if v.pacer.hasVisitors && p.reference != nil { // a confirmation, as in renderReference
+	if v.isStable && p.reference != nil { // a confirmation, as in renderReference
 		visit.MinText = math.MaxInt
 	}
 	w := viewOf(v.open(ctx, s.tab, v.newRelay(s.result.endpoint, p, target), visit))
@@ -112,7 +112,7 @@ func (v *variant) showsLogin(w *view) bool {
 	if w.shown == nil || w.transient() {
 		return false
 	}
-	leadsToLogin := w.shown.isEntryPage() && !classify.IsEntryPage(withInnerRoute(w.requested))
+	leadsToLogin := w.shown.isEntryPage() && !classify.IsEntryPage(discover.WithInnerRoute(w.requested))
 	return leadsToLogin || w.shown.Password && v.session.form.isMostlyIn(w.shown.text)
 }
 
@@ -120,11 +120,11 @@ func (v *variant) showsLogin(w *view) bool {
 func (v *variant) logIn(ctx context.Context, endpoint string) {
 	s := &v.session
 	s.end()
-	isFinal := s.refusals >= maxCanaryRefusals || s.refusals > 0 && v.pacer.hasVisitors
+	isFinal := s.refusals >= maxCanaryRefusals || s.refusals > 0 && v.isStable
 	switch {
 	case isFinal, time.Now().Before(s.due):
 		return
-	case s.logins >= maxLogins, s.peer.refusals > 0 && !v.pacer.hasVisitors:
+	case s.logins >= maxLogins, s.peer.refusals > 0 && !v.isStable:
 		if s.result.succeeded() { // the remaining pages are untested
 			s.result = &view{response: s.result.response}
 			v.setStatus(&s.result.response, http.StatusTooManyRequests)
@@ -161,15 +161,6 @@ func (v *variant) logIn(ctx context.Context, endpoint string) {
 	if w.succeeded() || classify.IsInstaller(w.destination()) {
 		w.status, w.symptom, w.redirect = http.StatusUnauthorized, classify.Denied, nil
 	}
-}
-
-// lacksLoginRequest reports whether the canary's login has a further step, which is not sent.
-func (r *run) lacksLoginRequest(canary *view) bool {
-	stable := r.stable.session.result.shown
-	if stable == nil || canary.shown == nil || canary.status != http.StatusUnauthorized {
-		return false
-	}
-	return slices.ContainsFunc(canary.shown.withheld, func(f file) bool { return f.Kind == browser.Data && !f.foreign && !stable.withholds(f) })
 }
 
 // mayLogIn allows the writes from the submission of the form up to the one with the password.

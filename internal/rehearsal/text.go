@@ -1,26 +1,25 @@
 package rehearsal
 
 import (
-	"fmt"
-	"slices"
+	"cmp"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
 )
 
 const (
 	// minText is the shortest text, in bytes, whose shrinking to anything but nothing counts.
-	minText = 80
-	// ampleText is more than the usual menu and footer.
-	ampleText = 1500
-	maxLines  = 2000
+	minText  = 80
+	maxLines = 2000
+	// maxQuoted is how many lines of a page are searched for changes.
+	maxQuoted = 10_000
 )
 
 // A text describes what a visitor can read on a page, without keeping it.
 type text struct {
 	length int
 	hash   uint32
+	last   uint32         // the hash of the last line
 	lines  map[uint32]int // lengths by hash
 }
 
@@ -31,6 +30,7 @@ func textOf(visible string) text {
 		hash := classify.Hash(line)
 		t.length += len(line)
 		t.hash += hash
+		t.last = cmp.Or(hash, t.last)
 		if len(t.lines) < maxLines {
 			t.lines[hash] += len(line)
 		}
@@ -61,38 +61,30 @@ func (t text) isMostlyIn(other text) bool {
 	return balance >= 0
 }
 
-// shrunkText applies the rule for a body's size to its text.
-func shrunkText(before, after text) *loss {
-	isShorterList := after.length >= ampleText && after.isMostlyIn(before)
-	shrank := before.length >= minText && 4*after.length < before.length && !isShorterList
-	vanished := before.length > 0 && after.length == 0
-	if !shrank && !vanished {
-		return nil
-	}
-	return &loss{classify.Empty.String(), fmt.Sprintf("shows only %d bytes of text", after.length), fmt.Sprintf("shows %d", before.length)}
+// endsLike reports whether a text has the last line of another.
+func (t text) endsLike(other text) bool {
+	hasEveryCopy := t.lines[other.last] >= max(other.lines[other.last], 1)
+	return hasEveryCopy || other.last != 0 && t.last == other.last
 }
 
-// mayRenderLater reports whether scripts could add the text that a page's markup lacks: it has
-// almost none, or loads a script that stable's page does not.
-func mayRenderLater(stable, canary *view) bool {
-	isNewScript := func(a asset) bool {
-		return a.kind != styleSheet && !slices.ContainsFunc(stable.assets, func(old asset) bool { return old.url.Path == a.url.Path })
+// without returns the lines that another text lacks.
+func (t text) without(other text) text {
+	rest := text{lines: map[uint32]int{}}
+	for hash, length := range t.lines {
+		if other.lines[hash] == 0 {
+			rest.lines[hash] = length
+			rest.length += length
+		}
 	}
-	isShell := canary.hasScripts && canary.text.length < minText
-	return isShell || slices.ContainsFunc(canary.assets, isNewScript)
+	return rest
 }
 
-func lostMarkupText(stable, canary *view) *loss {
-	if canary.truncated || isOtherPage(stable, canary) || mayRenderLater(stable, canary) {
-		return nil
+// linesOf returns the lines of a text that are not blank, with single spaces.
+func linesOf(visible string) (lines []string) {
+	for line := range strings.Lines(visible) {
+		if words := strings.Fields(line); len(words) > 0 && len(lines) < maxQuoted {
+			lines = append(lines, strings.Join(words, " "))
+		}
 	}
-	return shrunkText(stable.text, canary.text)
-}
-
-// strayOutput finds a server that prints warnings into its pages, whatever their words.
-func strayOutput(stable, canary *view) *loss {
-	if stable.strayText || !canary.strayText {
-		return nil
-	}
-	return &loss{symptom: comparison.NewException, what: "prints text before its doctype, such as a warning"}
+	return lines
 }

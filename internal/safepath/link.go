@@ -3,6 +3,7 @@ package safepath
 import (
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -27,8 +28,26 @@ func SafeLink(u *url.URL, exclude []string) bool {
 		names = append(append(names, key), values...)
 	}
 	isSafe := Safe(u.Path, exclude) && SafeQuery(u.RawQuery) && !NamesAction(u.Fragment)
-	isPage := len(u.String()) <= MaxURLLen && !slices.Contains(downloads, strings.ToLower(path.Ext(u.Path)))
-	return isSafe && isPage && !slices.ContainsFunc(names, startsWithAction)
+	return isSafe && IsPage(u) && !slices.ContainsFunc(names, startsWithAction)
+}
+
+// IsPage is false for a download, and for a URL that is too long.
+func IsPage(u *url.URL) bool {
+	return len(u.String()) <= MaxURLLen && !slices.Contains(downloads, strings.ToLower(path.Ext(u.Path)))
+}
+
+// number matches digits that are not part of a word or of an escape.
+var number = regexp.MustCompile(`(^|[^%[:alnum:]])\d+\b`)
+
+// SafePublicLink is SafeLink for a link that every visitor sees, in which a number is no secret.
+func SafePublicLink(u *url.URL) bool {
+	if SafeLink(u, nil) {
+		return true
+	}
+	plain := *u
+	plain.Path = number.ReplaceAllString(u.Path, "${1}0")
+	plain.RawQuery = number.ReplaceAllString(u.RawQuery, "${1}0")
+	return SafeLink(&plain, nil)
 }
 
 func startsWithAction(name string) bool {

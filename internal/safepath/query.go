@@ -63,3 +63,23 @@ func MayOmitQuery(rawQuery string) bool {
 func hasWord(text string, list []string) bool {
 	return slices.ContainsFunc(words(text), func(word string) bool { return slices.Contains(list, word) })
 }
+
+// WithoutSecrets replaces the values in a URL's query that may be keys or tokens with "*".
+func WithoutSecrets(requestURI string) string {
+	urlPath, query, found := strings.Cut(requestURI, "?")
+	if !found {
+		return requestURI
+	}
+	parameters := strings.Split(query, "&")
+	for i, parameter := range parameters {
+		key, value, hasValue := strings.Cut(parameter, "=")
+		namesSecret := hasWord(key, secretKeys) || namesAction(key) || strings.Contains(strings.ToLower(key), "pass")
+		switch {
+		case hasToken(key):
+			parameters[i] = "*"
+		case hasValue && (namesSecret || hasToken(value)):
+			parameters[i] = key + "=*"
+		}
+	}
+	return urlPath + "?" + strings.Join(parameters, "&")
+}

@@ -75,7 +75,7 @@ func (l *load) observe(event any) {
 		l.noteException(e.ExceptionDetails)
 	case *runtime.EventConsoleAPICalled:
 		if e.Type == "error" && !l.provoked {
-			l.events.LoggedErrors++
+			l.noteLoggedError(e.Args)
 		}
 	case *page.EventFrameNavigated:
 		if e.Frame.ParentID == "" {
@@ -112,12 +112,26 @@ func (l *load) noteException(details *runtime.ExceptionDetails) {
 	if thrown := details.Exception; thrown != nil {
 		text = cmp.Or(thrown.Description, string(thrown.Value), text)
 	}
-	text, _, _ = strings.Cut(text, "\n")
-	text = fmt.Sprintf("%.160s", text)
 	list := &l.events.Exceptions
 	if l.provoked {
 		list = &l.events.LateExceptions
 	}
+	addException(list, text)
+}
+
+// noteLoggedError finds the exceptions that a framework has caught, and passed to console.error.
+func (l *load) noteLoggedError(arguments []*runtime.RemoteObject) {
+	l.events.LoggedErrors++
+	for _, argument := range arguments {
+		if argument.Subtype == "error" {
+			addException(&l.events.CaughtExceptions, argument.Description)
+		}
+	}
+}
+
+func addException(list *[]string, text string) {
+	text, _, _ = strings.Cut(text, "\n")
+	text = fmt.Sprintf("%.160s", text)
 	if len(*list) < maxExceptions && !slices.Contains(*list, text) {
 		*list = append(*list, text)
 	}

@@ -5,6 +5,8 @@
   const maxItems = 500;
   const maxURL = 2048;
   const maxLoginFields = 2; // besides the password
+  const controls = "a[href], button, input, select, textarea";
+  const noFollow = 'meta[name="robots" i]:is([content*="nofollow" i], [content="none" i])';
   // A page may replace these.
   const { Promise: NativePromise, requestIdleCallback } = window;
 
@@ -64,6 +66,34 @@
     return elements.filter(isShown).map((element) => element.innerText ?? "");
   }
 
+  // showEverything renders what a visitor sees after scrolling, and after the page has faded in.
+  function showEverything(all) {
+    const isSkipped = (element) => getComputedStyle(element).contentVisibility === "auto";
+    for (const element of select(all, "*").filter(isSkipped)) {
+      element.style?.setProperty("content-visibility", "visible", "important");
+    }
+    for (const animation of document.getAnimations()) {
+      if (animation.playbackRate > 0 && Number.isFinite(animation.effect?.getComputedTiming().endTime)) {
+        animation.finish();
+      }
+    }
+  }
+
+  // hasTextInWindow is false for a page that starts with a video, for example, which is not loaded.
+  function hasTextInWindow() {
+    const texts = document.createTreeWalker(document, NodeFilter.SHOW_TEXT);
+    const range = document.createRange();
+    while (texts.nextNode()) {
+      range.selectNode(texts.currentNode);
+      const box = range.getBoundingClientRect();
+      const isInWindow = box.bottom > 0 && box.top < innerHeight && box.right > 0;
+      if (isInWindow && texts.currentNode.data.trim()) {
+        return true;
+      }
+    }
+    return false;
+  }
+
   function ruleCount(sheet) {
     try {
       return sheet.cssRules.length;
@@ -73,9 +103,6 @@
   }
 
   function links(all) {
-    if (document.querySelector('meta[name="robots" i]:is([content*="nofollow" i], [content="none" i])')) {
-      return [];
-    }
     const actions = '[rel~="nofollow" i], [download], [data-method], [data-turbo-method], [data-confirm]';
     const urls = select(all, `a[href]:not(${actions})`).map((a) => a.href);
     return [...new Set(urls)].filter((url) => url.length <= maxURL).slice(0, maxItems);
@@ -91,7 +118,7 @@
   // A dialog, such as a cookie banner, has a control of its own or some text.
   function isCovered() {
     let covered = 0;
-    for (const control of select([document], "a[href], button, input, select, textarea").filter(isVisible)) {
+    for (const control of select([document], controls).filter(isVisible)) {
       const box = control.getClientRects()[0];
       const top = box?.width > 4 && document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2);
       if (!top) {
@@ -131,11 +158,17 @@
 
       read() {
         const all = roots();
+        showEverything(all);
         const sheets = all.flatMap((root) => [...root.styleSheets, ...root.adoptedStyleSheets]);
+        const text = all.flatMap(textOf).join("\n").trim();
         return {
           url: location.href.slice(0, maxURL),
-          text: all.flatMap(textOf).join("\n").trim().slice(0, maxText),
+          text: text.slice(0, maxText),
+          truncated: text.length > maxText,
           links: links(all),
+          noFollow: Boolean(document.querySelector(noFollow)),
+          controls: select(all, controls).filter(isVisible).length,
+          textInWindow: hasTextInWindow(),
           password: Boolean(loginFields(all).password),
           styleRules: sheets.reduce((sum, sheet) => sum + ruleCount(sheet), 0),
           emptySheets: sheets.filter((sheet) => sheet.href && ruleCount(sheet) === 0).map((sheet) => sheet.href),

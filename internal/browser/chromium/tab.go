@@ -110,7 +110,10 @@ func (t *tab) visit(l *load, v browser.Visit) (shown reading, err error) {
 	if err := send(l.ctx, t.target, page.Navigate, page.NavigateParams{URL: v.URL}); err != nil {
 		return shown, errors.Join(context.Cause(l.ctx), err)
 	}
-	hasText := func(p reading) bool { return len(p.Text) >= v.MinText && !p.Covered }
+	hasText := func(p reading) bool {
+		isHidden := p.Covered || p.Blank && p.TextInWindow // it may still be fading in
+		return len(p.Text) >= v.MinText && !isHidden
+	}
 	if v.Login == nil {
 		return t.settle(l, began, hasText)
 	}
@@ -151,6 +154,7 @@ func (t *tab) settle(l *load, began time.Time, hasContent func(reading) bool) (s
 		if t.evaluate(l.ctx, "__dodona.read()", &shown) != nil {
 			continue
 		}
+		shown.Blank = t.isBlank(l.ctx)
 		switch {
 		case patient:
 			shown.Waited = time.Since(firstIdle)
@@ -198,15 +202,4 @@ func (t *tab) submit(l *load, login *browser.Login, formText string) bool {
 	enter.Type, enter.Text = "keyUp", ""
 	_ = send(l.ctx, t.target, input.DispatchKeyEvent, enter)
 	return true
-}
-
-// screenshot returns nil if it fails.
-func (t *tab) screenshot(width int) []byte {
-	ctx, cancel := context.WithTimeout(t.ctx, 2*readTime)
-	defer cancel()
-	reply, _ := cdp.Call(ctx, t.target, page.CaptureScreenshot, page.CaptureScreenshotParams{
-		Format: page.CaptureScreenshotFormatJpeg, Quality: new(int64(50)),
-		Clip: &page.Viewport{Width: windowWidth, Height: windowHeight, Scale: float64(width) / windowWidth},
-	})
-	return reply.Data
 }

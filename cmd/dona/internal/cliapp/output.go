@@ -133,6 +133,16 @@ func (a *App) Note(text string) {
 	_, _ = io.WriteString(a.Stderr, "dona: "+text+"\n") // best effort
 }
 
+// NoteWhileBusy is Note for the function that Busy runs. The label then continues below the note.
+func (a *App) NoteWhileBusy(text string) {
+	a.screenMu.Lock()
+	defer a.screenMu.Unlock()
+	if a.ShowsBusy() {
+		_ = a.Screen.Draw(nil) // best effort
+	}
+	_, _ = io.WriteString(a.Stderr, "dona: "+text+"\n")
+}
+
 const redrawInterval = 200 * time.Millisecond
 
 // Busy runs do. On a terminal without --json it shows label and the elapsed time until do
@@ -157,6 +167,8 @@ func (a *App) BusyFunc(label func() string, do func() error) error {
 		if s := time.Since(start) / time.Second; s > 0 {
 			line += fmt.Sprintf(", %d s", s)
 		}
+		a.screenMu.Lock()
+		defer a.screenMu.Unlock()
 		a.wrote = true
 		_ = a.Screen.Draw([]string{line}) // progress is best effort
 	}

@@ -15,11 +15,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/browser/chromium"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/rehearsal/settings"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -27,7 +30,7 @@ import (
 const (
 	secretVariable = "DONA_LOGIN_SECRET"
 
-	// The report has screenshots of the first reportPictures differing pages.
+	// The report has screenshots of the first reportPictures differing pages, and as many changed ones.
 	reportPictures = 10
 	pictureWidth   = 1280
 	// progressInterval applies to output that is not a terminal.
@@ -40,7 +43,10 @@ type options struct {
 	site, explore            string
 	program                  string
 	noSandbox                bool
-	report                   string
+	pages                    uint32
+	ignoreRobots             bool
+	oldHeaders, newHeaders   []string
+	report, markdown         string
 }
 
 // Command returns dona compare.
@@ -49,15 +55,17 @@ func Command(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "compare OLD_URL NEW_URL",
 		Short: "Check whether a new version of a website or API is worse than the old one",
-		Long: `Open the same pages of two running versions, and report what works only on the old one.
-This is the rehearsal of a rollout, but requires no host, proxy or setup.
+		Long: `Crawl two versions of a site, and report the broken, removed, added and changed pages. Each version
+is a URL, or a directory of built files. This is the rehearsal of a rollout, but requires no host,
+proxy or setup. Changed text does not fail the command.
 
-It follows the old version's links, and uses Chromium or Chrome if one is installed. It sends only
-GET and HEAD requests, apart from the login that a service file's explore_login describes. The
-password for that is in DONA_LOGIN_SECRET.
+It follows each version's links and sitemap, and uses Chromium or Chrome if one is installed. It
+sends only reads, apart from the login that a service file's explore_login describes. The password
+for that is in DONA_LOGIN_SECRET. For basic authentication, write https://USER:PASSWORD@HOST.
 
 Exit codes: 0 no difference, 5 the versions differ, 11 nothing was compared, 1 no result.`,
-		Example: `  dona compare http://localhost:3000 http://localhost:3001
+		Example: `  dona compare localhost:3000 localhost:3001
+  dona compare old/dist new/dist --markdown summary.md
   dona compare https://example.com https://preview.example.com -f web.yaml --report report.html`,
 		Args: cliapp.Args("OLD_URL", "NEW_URL"),
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd.Context(), a, args[0], args[1]) },
@@ -72,12 +80,17 @@ Exit codes: 0 no difference, 5 the versions differ, 11 nothing was compared, 1 n
 	f.StringVar(&o.explore, "explore", "", "browser, links or none (default: the file's value, or browser if one is installed)")
 	f.StringVar(&o.program, "browser", "", "`PROGRAM` of Chromium or Chrome (default: the one that is installed)")
 	f.BoolVar(&o.noSandbox, "no-sandbox", false, "run the browser with your rights and without its sandbox, as some containers require")
-	f.StringVar(&o.report, "report", "", "write an HTML `FILE` with screenshots of the pages that differ")
+	f.StringVar(&o.report, "report", "", "write an HTML `FILE` with screenshots of the pages that differ or have changed")
+	f.StringVar(&o.markdown, "markdown", "", "write the result as a Markdown `FILE`, for a pull request")
+	f.Uint32Var(&o.pages, "pages", 0, "the `number` of pages that links and sitemaps may add (default: the file's value, or 500 if both versions are local, or 40)")
+	f.BoolVar(&o.ignoreRobots, "ignore-robots", false, "ignore robots.txt and the nofollow of whole pages, as a staging site requires")
+	f.StringArrayVar(&o.oldHeaders, "old-header", nil, "`'NAME: VALUE'` to send only to the old version, for a gateway in front of it; repeatable")
+	f.StringArrayVar(&o.newHeaders, "new-header", nil, "`'NAME: VALUE'` to send only to the new version, such as a protected preview; repeatable")
 	return cmd
 }
 
 func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string) error {
-	v, err := parseVersions(oldURL, newURL, o.site)
+	v, err := o.parseVersions(oldURL, newURL)
 	if err != nil {
 		return err
 	}
@@ -85,12 +98,18 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	if err != nil {
 		return err
 	}
-	env := rehearsal.Options{Transport: v, CanarySite: v.newSite, Secret: a.Getenv(secretVariable)}
+	env := o.environment(a, v)
 	if spec.ExploreLogin != nil && env.Secret == "" {
 		return cliapp.Configf("explore_login requires the password, or the value of the header, in %s", secretVariable)
 	}
-	if err := cmp.Or(checkReportPath(o.report), v.checkReachable(ctx)); err != nil {
+	if err := cmp.Or(checkReportPath("--report", o.report), checkReportPath("--markdown", o.markdown)); err != nil {
 		return err
+	}
+	if err := cmp.Or(v.before.checkReachable(ctx, oldVersion), v.after.checkReachable(ctx, newVersion)); err != nil {
+		return err
+	}
+	if v.areLocal() {
+		spec.ExplorePages = cmp.Or(spec.ExplorePages, explore.WholeSitePages)
 	}
 	in := settings.Input(spec, v.pages(spec.RehearsePaths), spec.Accept)
 	in.SuccessStatuses, in.FailureStatuses = limits.HTTPStatuses(spec.SuccessStatuses), limits.HTTPStatuses(spec.FailureStatuses)
@@ -102,9 +121,6 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 		defer env.Browser.Close()
 		env.Public = rehearsal.NewPublicTransport()
 	}
-	if o.report != "" {
-		env.Pictures, env.PictureWidth = reportPictures, pictureWidth
-	}
 	found, err := rehearse(ctx, a, env, in)
 	if err != nil {
 		return err
@@ -113,7 +129,24 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	if err := r.print(a); err != nil {
 		return err
 	}
-	return cmp.Or(r.writeReport(a, o.report), r.exitError(a))
+	return cmp.Or(r.writeReport(a, o.report, newHTML()), r.writeReport(a, o.markdown, &markdown{}), r.exitError(a))
+}
+
+// environment returns the rehearsal's options, except for the browser.
+func (o *options) environment(a *cliapp.App, v *versions) rehearsal.Options {
+	env := rehearsal.Options{
+		Transport: v, CanarySite: v.newSite, Secret: a.Getenv(secretVariable),
+		BothVersions: true, Unpaced: v.areLocal(), Static: v.areDirectories(), IgnoreRobots: o.ignoreRobots || v.areDirectories(),
+		StableFiles: v.before.files.paths(), CanaryFiles: v.after.files.paths(),
+		Credentials: append(v.before.credentials(), v.after.credentials()...),
+	}
+	if v.areLocal() && classify.IsLocal(v.first) {
+		env.Local = v.transport
+	}
+	if o.report != "" {
+		env.Pictures, env.PictureWidth = reportPictures, pictureWidth
+	}
+	return env
 }
 
 // startBrowser completes in.Explore. It returns nil if no browser is required or, by default, available.
@@ -156,7 +189,7 @@ func (o *options) launch(ctx context.Context) (browser.Browser, error) {
 }
 
 // rehearse shows its progress on a terminal, and otherwise logs it now and then.
-func rehearse(ctx context.Context, a *cliapp.App, env rehearsal.Options, in *pluginv1.Rehearsal) (found *rehearsal.Result, err error) {
+func rehearse(ctx context.Context, a *cliapp.App, env rehearsal.Options, in *pluginv1.Rehearsal) (found *report.Result, err error) {
 	var label atomic.Pointer[string]
 	label.Store(new("comparing"))
 	logged := time.Now()
@@ -167,6 +200,7 @@ func rehearse(ctx context.Context, a *cliapp.App, env rehearsal.Options, in *plu
 			logged = time.Now()
 		}
 	}
+	env.Suspect = func(reason string) { a.NoteWhileBusy(render.Clean(reason) + "; checking whether that lasts") }
 	req := &pluginv1.EvaluateRequest{
 		StableVariant: oldVersion, StableAddresses: []string{oldVersion}, CanaryVariant: newVersion, CanaryAddresses: []string{newVersion},
 		Rehearsal: in,

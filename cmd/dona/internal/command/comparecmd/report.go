@@ -1,35 +1,33 @@
 package comparecmd
 
 import (
-	"encoding/base64"
 	"fmt"
-	"html"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
 
-// reportHead has a policy that lets the report load and run nothing.
-const reportHead = `<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width">
-<meta http-equiv="Content-Security-Policy" content="default-src 'none'; img-src data:; style-src 'unsafe-inline'">
-<title>dona compare</title>
-<style>
-  :root { color-scheme: light dark }
-  body { max-width: 80rem; margin: 2rem auto; padding: 0 1rem; font: 16px/1.5 system-ui, sans-serif; overflow-wrap: anywhere }
-  section { margin: 2rem 0; padding-left: 1rem; border-left: 4px solid #c33 }
-  .pair { display: grid; grid-template-columns: 1fr 1fr; gap: 1rem }
-  figure { margin: 0 }
-  img { width: 100%; border: 1px solid #888 }
-</style>
-`
+// A document is the format of a report. Headings and paragraphs are the command's own words. All
+// other text may come from a page, so the document must escape it.
+type document interface {
+	title(text, before, after string)
+	heading(text string)
+	paragraph(text string)
+	list(items []string)
+	// fold is a list that the reader has to open.
+	fold(summary string, items []string)
+	difference(report.Difference)
+	change(report.Change)
+	firstPage(report.Pictures)
+	String() string
+}
 
 // checkReportPath fails before the comparison if the report could not be written after it.
-func checkReportPath(path string) error {
+func checkReportPath(flag, path string) error {
 	if path == "" {
 		return nil
 	}
@@ -38,69 +36,88 @@ func checkReportPath(path string) error {
 		return err == nil && info.IsDir()
 	}
 	if isDirectory(path) || !isDirectory(filepath.Dir(path)) {
-		return cliapp.Usagef("--report must name a file in a directory that exists, got %q", path)
+		return cliapp.Usagef("%s must name a file in a directory that exists, got %q", flag, path)
 	}
 	return nil
 }
 
-// A document escapes every value that it formats.
-type document struct{ strings.Builder }
-
-func (d *document) add(markup string, values ...string) {
-	var escaped []any
-	for _, value := range values {
-		escaped = append(escaped, html.EscapeString(value))
-	}
-	d.WriteString(fmt.Sprintf(markup, escaped...) + "\n")
-}
-
-func (d *document) addPicture(caption string, jpeg []byte) {
-	d.add("<figure><figcaption>%s</figcaption>", caption)
-	if jpeg == nil {
-		d.add("<p>The browser could not show this page.</p>")
-	} else {
-		d.add(`<img alt="Screenshot" src="data:image/jpeg;base64,%s">`, base64.StdEncoding.EncodeToString(jpeg))
-	}
-	d.add("</figure>")
-}
-
-func (d *document) addList(title string, items []string) {
-	if len(items) == 0 {
-		return
-	}
-	d.add("<h2>%s</h2><ul>", title)
-	for _, item := range items {
-		d.add("<li>%s</li>", item)
-	}
-	d.add("</ul>")
-}
-
-func (r *result) writeReport(a *cliapp.App, path string) error {
+func (r *result) writeReport(a *cliapp.App, path string, d document) error {
 	if path == "" {
 		return nil
 	}
-	var d document
-	d.WriteString(reportHead)
-	d.add("<h1>%s</h1><p>Old: %s<br>New: %s</p>", r.summary(), r.Old, r.New)
-	if r.Outcome != differs {
-		d.add("<p>%s</p>", r.Detail)
-	}
-	for _, found := range r.Differences {
-		d.add(`<section><h2>%s</h2><p>%s</p><div class="pair">`, found.Page, found.Reason)
-		if found.Stable != nil {
-			d.addPicture("Old", found.Stable)
-			d.addPicture("New", found.Canary)
-		}
-		d.add("</div></section>")
-	}
-	d.addList("Entries for the accept list, if the differences are intended", r.Accept)
-	d.addList("Notes", r.Notes)
-	d.addList("Untested pages ("+strings.Join(r.Causes, ", ")+")", r.NotCompared)
-	d.addList("Pages with an accepted difference", r.accepted)
-	d.addList("Pages that work", r.unchanged())
+	r.writeSummary(d)
+	r.writeDifferences(d)
+	r.writeChanges(d)
 	if err := os.WriteFile(path, []byte(d.String()), 0o644); err != nil {
 		return a.FailAfterResultf("OUTPUT", "cannot write the report: %v", err)
 	}
 	a.Note("wrote " + path)
 	return nil
+}
+
+func (r *result) writeSummary(d document) {
+	if r.Outcome == same {
+		d.title("Nothing broke", r.Old, r.New)
+		d.paragraph(r.summary())
+	} else {
+		d.title(r.summary(), r.Old, r.New)
+	}
+	if r.Outcome != same && r.Outcome != differs {
+		d.list([]string{r.Detail})
+	}
+	d.paragraph(r.totals())
+	for _, gap := range r.Coverage.Skipped {
+		examples := slices.Clone(gap.Examples)
+		if more := gap.Count - len(examples); more > 0 {
+			examples = append(examples, report.Plural(more, "page")+" not named here")
+		}
+		d.fold("Skipped "+gap.String(), examples)
+	}
+}
+
+func (r *result) writeDifferences(d document) {
+	for _, section := range []struct{ kind, heading string }{
+		{report.Broken, "Broken pages"}, {report.Removed, "Removed pages that you must accept"},
+	} {
+		for i, found := range r.differencesOf(section.kind) {
+			if i == 0 {
+				d.heading(section.heading)
+			}
+			d.difference(found)
+		}
+	}
+	if len(r.Accept) > 0 {
+		d.fold("Entries for the accept list, if the differences are intended", r.Accept)
+	}
+}
+
+func (r *result) writeChanges(d document) {
+	section := func(heading string, items []string) {
+		if len(items) > 0 {
+			d.heading(heading)
+			d.list(items)
+		}
+	}
+	var dead []string
+	notes := slices.Clone(r.Notes)
+	for _, link := range r.DeadLinks {
+		dead = append(dead, fmt.Sprintf("%s links to %s, which %s", link.Page, link.Link, link.Reason))
+		notes = slices.DeleteFunc(notes, func(note string) bool { return strings.Contains(note, " link to "+link.Link+", ") })
+	}
+	section("Dead links", dead)
+	section("Notes", notes)
+	section("Removed pages", r.removals())
+	section("Added pages", r.Added)
+	section("Fixed pages", r.Fixed)
+	section("Pages with an accepted difference", r.found.Accepted)
+	for i, change := range r.Changed {
+		if i == 0 {
+			d.heading("Changed pages")
+		}
+		d.change(change)
+	}
+	d.firstPage(r.found.FirstPage)
+	if working := r.unchanged(); len(working) > 0 {
+		d.fold(fmt.Sprintf("Pages that work (%d)", len(working)), slices.Sorted(slices.Values(working)))
+	}
 }

@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -22,40 +22,32 @@ const (
 
 // A result is the output with --json, and the input of the report.
 type result struct {
-	Outcome     string       `json:"result"`
-	Detail      string       `json:"detail"`
-	Old         string       `json:"old"`
-	New         string       `json:"new"`
-	Explore     string       `json:"explore"`
-	Differences []difference `json:"differences"`
-	Accept      []string     `json:"accept"`
-	Working     []string     `json:"working"`
-	NotCompared []string     `json:"not_compared"`
-	Causes      []string     `json:"untested"`
-	Notes       []string     `json:"notes"`
+	Outcome     string              `json:"result"`
+	Detail      string              `json:"detail"`
+	Old         string              `json:"old"`
+	New         string              `json:"new"`
+	Explore     string              `json:"explore"`
+	Differences []report.Difference `json:"differences"`
+	Accept      []string            `json:"accept"`
+	Working     []string            `json:"working"`
+	NotCompared []string            `json:"not_compared"`
+	Causes      []string            `json:"untested"`
+	Notes       []string            `json:"notes"`
+	report.Site
 
-	accepted []string // part of Working
+	found *report.Result
 }
 
-type difference struct {
-	Page    string `json:"page"` // empty for the whole site
-	Symptom string `json:"symptom"`
-	Reason  string `json:"reason"`
-	Stable  []byte `json:"-"`
-	Canary  []byte `json:"-"`
-}
-
-func resultOf(v *versions, mode string, found *rehearsal.Result) *result {
-	nonNil := func(list []string) []string { return append([]string{}, list...) }
-	origin := func(name string) string { return v.urls[name].Scheme + "://" + v.urls[name].Host }
+func resultOf(v *versions, mode string, found *report.Result) *result {
 	reply := found.Reply
 	r := &result{
-		Outcome: same, Detail: reply.Detail, Old: origin(oldVersion), New: origin(newVersion), Explore: mode, Differences: []difference{},
+		Outcome: same, Detail: reply.Detail, Old: v.before.label, New: v.after.label, Explore: mode, Differences: nonNil(found.Differences),
 		Accept: nonNil(found.Accept), Working: nonNil(found.Working), NotCompared: nonNil(found.NotCompared),
-		Causes: nonNil(found.Causes), Notes: nonNil(found.Notes), accepted: found.Accepted,
-	}
-	for _, d := range found.Differences {
-		r.Differences = append(r.Differences, difference(d))
+		Causes: nonNil(found.Causes), Notes: nonNil(found.Notes), found: found,
+		Site: report.Site{
+			Coverage: found.Coverage, Removed: nonNil(found.Removed), Added: nonNil(found.Added), Fixed: nonNil(found.Fixed),
+			DeadLinks: nonNil(found.DeadLinks), Changed: nonNil(found.Changed),
+		},
 	}
 	switch {
 	case reply.Verdict == donav1.Verdict_VERDICT_BREACH:
@@ -68,18 +60,35 @@ func resultOf(v *versions, mode string, found *rehearsal.Result) *result {
 		r.Outcome = nothingCompared
 	}
 	if r.Outcome == differs && len(r.Differences) == 0 {
-		r.Differences = []difference{{Symptom: reply.Differences[0], Reason: reply.Detail}}
+		r.Differences = []report.Difference{{Symptom: reply.Differences[0], Reason: reply.Detail, Kind: report.Broken}}
 		r.Accept = reply.Differences
 	}
+	r.addAdvice(v)
+	return r
+}
+
+// nonNil gives a list the JSON value [] in place of null.
+func nonNil[T any](list []T) []T { return append([]T{}, list...) }
+
+// addAdvice names the option that the versions seem to require.
+func (r *result) addAdvice(v *versions) {
 	if r.Outcome == differs && v.newSite != nil && strings.Contains(r.Detail, r.Old) {
 		r.Notes = append(r.Notes, "the new version refers to the old one's URL; if both are configured for it, add --site "+r.Old)
 	}
-	return r
+	if other := r.found.OtherSite; other != "" {
+		r.Notes = append(r.Notes, fmt.Sprintf("most links lead to %.100s, and were not followed; if that is this site, add --site %.100[1]s", other))
+	}
+	if base := r.found.BasePath; base != "" && v.after.files != nil && v.after.files.prefix == "/" {
+		r.Notes = append(r.Notes, fmt.Sprintf("the first page's files are missing; if the site is built for the path %.100s, add --site http://localhost%.100[1]s", base))
+	}
+	for _, name := range r.found.Protected {
+		r.Notes = append(r.Notes, fmt.Sprintf("if a gateway protects the %s version, put USER:PASSWORD@ in its URL, or add --%[1]s-header 'NAME: VALUE'", name))
+	}
 }
 
 // unchanged returns the pages that work without an accepted difference.
 func (r *result) unchanged() []string {
-	return slices.DeleteFunc(slices.Clone(r.Working), func(page string) bool { return slices.Contains(r.accepted, page) })
+	return slices.DeleteFunc(slices.Clone(r.Working), func(page string) bool { return slices.Contains(r.found.Accepted, page) })
 }
 
 // summary is the result in one line.
@@ -90,51 +99,93 @@ func (r *result) summary() string {
 	}
 	switch r.Outcome {
 	case same:
-		text := fmt.Sprintf("No difference on %s, compared %s.", count(len(r.Working), "page"), method)
-		if len(r.accepted) > 0 {
-			text += fmt.Sprintf(" Accepted differences on %s were ignored.", count(len(r.accepted), "page"))
+		text := fmt.Sprintf("No difference on %s, compared %s.", report.Plural(int(r.found.Reply.Value), "page"), method)
+		if len(r.found.Accepted) > 0 {
+			text += fmt.Sprintf(" Accepted differences on %s were ignored.", report.Plural(len(r.found.Accepted), "page"))
 		}
 		return text
 	case differs:
-		return fmt.Sprintf("Found %s, compared %s.", count(len(r.Differences), "difference"), method)
+		return fmt.Sprintf("Found %s, compared %s.", report.Plural(len(r.Differences), "difference"), method)
 	case nothingCompared:
 		return "Nothing was compared."
 	}
 	return "The comparison has no result."
 }
 
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-func (r *result) print(a *cliapp.App) error {
-	var lines []string
-	add := func(label string, texts ...string) {
-		for _, text := range texts {
-			lines = append(lines, fmt.Sprintf("%-9s %s", label, render.Clean(text)))
+// totals is a line such as "Compared 40 of 52 known pages: 1 broken, 3 changed."
+func (r *result) totals() string {
+	changed := map[string]bool{}
+	for _, change := range r.Changed {
+		for _, page := range change.Pages {
+			changed[page] = true
 		}
 	}
-	add("works", slices.Sorted(slices.Values(r.unchanged()))...)
-	add("accepted", r.accepted...)
-	add("untested", r.NotCompared...)
-	if len(r.Causes) > 0 {
-		add("", "("+strings.Join(r.Causes, ", ")+")")
+	var counts []string
+	add := func(n int, what string) {
+		if n > 0 {
+			counts = append(counts, fmt.Sprint(n, " ", what))
+		}
 	}
-	add("note", r.Notes...)
-	for _, d := range r.Differences {
-		add("DIFFERS", d.Reason)
+	if r.Outcome == same {
+		counts = append(counts, "nothing broke")
 	}
-	lines = append(lines, "", r.summary())
-	if len(r.Accept) > 0 {
-		lines = append(lines, "If a difference is intended, add its option, or list it under rollout.accept in the service file:")
+	add(len(r.differencesOf(report.Broken)), "broken")
+	add(len(r.differencesOf(report.Removed))+len(r.Removed), "removed")
+	add(len(r.Added), "added")
+	add(len(r.Fixed), "fixed")
+	add(len(changed), "changed")
+	if len(r.DeadLinks) > 0 {
+		counts = append(counts, report.Plural(len(r.DeadLinks), "dead link"))
 	}
+	return strings.TrimSuffix("Compared "+r.Coverage.String()+": "+strings.Join(counts, ", "), ": ") + "."
+}
+
+func (r *result) differencesOf(kind string) []report.Difference {
+	return slices.DeleteFunc(slices.Clone(r.Differences), func(d report.Difference) bool { return d.Kind != kind })
+}
+
+func (r *result) removals() (lines []string) {
+	for _, removal := range r.Removed {
+		lines = append(lines, removal.Page+" "+removal.Reason)
+	}
+	return lines
+}
+
+func (r *result) acceptOptions() (lines []string) {
 	for _, entry := range r.Accept {
-		lines = append(lines, "  --accept '"+strings.ReplaceAll(entry, "'", `'\''`)+"'")
+		lines = append(lines, "--accept '"+strings.ReplaceAll(entry, "'", `'\''`)+"'")
 	}
-	return a.PrintResult(r, lines...)
+	return lines
+}
+
+// titleOf names the pages of a change.
+func titleOf(c report.Change) string {
+	if len(c.Pages) > 1 {
+		return fmt.Sprintf("%d pages, such as %s and %s", len(c.Pages), c.Pages[0], c.Pages[1])
+	}
+	return strings.TrimSpace(c.Pages[0] + " " + c.Note)
+}
+
+// linesOf returns up to limit lost lines and as many added ones, marked as in a diff.
+func linesOf(c report.Change, limit int) (lines []string) {
+	for _, line := range c.Lost[:min(len(c.Lost), limit)] {
+		lines = append(lines, "- "+line)
+	}
+	for _, line := range c.Added[:min(len(c.Added), limit)] {
+		lines = append(lines, "+ "+line)
+	}
+	if more := len(c.Lost) + len(c.Added) + c.Omitted - len(lines); more > 0 {
+		lines = append(lines, "  and "+report.Plural(more, "more line"))
+	}
+	return lines
+}
+
+// shorten replaces the items beyond a limit with their count.
+func shorten(items []string, limit int) []string {
+	if len(items) <= limit {
+		return items
+	}
+	return append(items[:limit:limit], fmt.Sprintf("and %d more", len(items)-limit))
 }
 
 func (r *result) exitError(a *cliapp.App) error {
@@ -149,7 +200,11 @@ func (r *result) exitError(a *cliapp.App) error {
 		failure.Exit, failure.Message = cliapp.ExitUnverified, "the new version is worse than the old one"
 	case nothingCompared:
 		cause, _, _ := strings.Cut(r.Detail, "; ") // the rest is advice for a rollout
-		failure.Exit, failure.Message = cliapp.ExitNothingCompared, cause+"; name pages with --path, the site's public URL with --site, or a login with --file"
+		advice := "name pages with --path, the site's public URL with --site, or a login with --file"
+		if strings.HasSuffix(r.Detail, rehearsal.ProtocolAdvice) {
+			advice = "it does not speak HTTP/1.1; for TLS, write https://; gRPC services cannot be compared"
+		}
+		failure.Exit, failure.Message = cliapp.ExitNothingCompared, cause+"; "+advice
 	}
 	return failure
 }

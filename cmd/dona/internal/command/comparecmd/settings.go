@@ -37,6 +37,9 @@ func (o *options) settings(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 	if err := explore.CheckMode(o.explore); err != nil {
 		return nil, cliapp.Usagef("--explore %v", err)
 	}
+	if err := explore.CheckPages(o.pages); err != nil {
+		return nil, cliapp.Usagef("--pages %v", err)
+	}
 	if o.file != "" {
 		if err := o.readFile(a, spec); err != nil {
 			return nil, err
@@ -46,6 +49,7 @@ func (o *options) settings(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 	spec.RehearseExclude = append(spec.RehearseExclude, o.exclude...)
 	spec.Accept = append(spec.Accept, o.accepted...)
 	spec.Explore = cmp.Or(o.explore, spec.Explore)
+	spec.ExplorePages = cmp.Or(o.pages, spec.ExplorePages)
 	for _, warning := range safepath.PrefixWarnings(spec.RehearseExclude) {
 		a.Warnf("the exclusion %s", warning)
 	}
@@ -118,6 +122,7 @@ func rolloutFields(spec *donav1.StartRolloutRequest) strict.Fields {
 		"failure_statuses": list(&spec.FailureStatuses, checkStatus),
 		"explore":          func(v strict.Value) { spec.Explore = explore.Modes()[max(v.Enum(explore.Modes()...), 0)] },
 		"explore_login":    func(v strict.Value) { spec.ExploreLogin = readLogin(v) },
+		"explore_pages":    func(v strict.Value) { v.Uint(&spec.ExplorePages, 0, explore.MaxPages) },
 		"accept": func(v strict.Value) {
 			v.Items(comparison.MaxAccepted, func(_ int, item strict.Value) { spec.Accept = append(spec.Accept, settings.ReadAccepted(item)) })
 		},

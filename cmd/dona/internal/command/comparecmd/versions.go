@@ -2,8 +2,6 @@ package comparecmd
 
 import (
 	"cmp"
-	"context"
-	"crypto/tls"
 	"net"
 	"net/http"
 	"net/url"
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -25,71 +24,87 @@ const (
 
 const connectTime = 10 * time.Second
 
-// versions sends the rehearsal's requests to the two URLs.
+// versions sends the rehearsal's requests to the two versions.
 type versions struct {
-	urls      map[string]*url.URL
-	first     *url.URL // the first page, under the name that the old version gets
-	newSite   *url.URL // nil if the new version gets that name too
-	transport http.RoundTripper
+	before, after *version
+	first         *url.URL // the first page, under the name that the old version gets
+	newSite       *url.URL // nil if the new version gets that name too
+	transport     http.RoundTripper
 }
 
-func parseVersions(oldURL, newURL, site string) (*versions, error) {
-	before, oldErr := parseURL("OLD_URL", oldURL)
-	after, newErr := parseURL("NEW_URL", newURL)
+func (o *options) parseVersions(oldURL, newURL string) (*versions, error) {
+	before, oldErr := parseVersion(oldVersion, oldURL, o.oldHeaders)
+	after, newErr := parseVersion(newVersion, newURL, o.newHeaders)
 	if err := cmp.Or(oldErr, newErr); err != nil {
 		return nil, err
 	}
-	if strings.TrimSuffix(before.RequestURI(), "/") != strings.TrimSuffix(after.RequestURI(), "/") {
-		return nil, cliapp.Usagef("OLD_URL and NEW_URL must have the same path and query")
+	v := &versions{before: before, after: after, first: before.url, transport: rehearsal.NewTransport((&net.Dialer{}).DialContext)}
+	switch {
+	case before.files != nil: // a directory takes the other version's name
+		v.first = after.url
+	case after.files != nil:
+	case strings.TrimSuffix(before.url.RequestURI(), "/") != strings.TrimSuffix(after.url.RequestURI(), "/"):
+		return nil, cliapp.Usagef("OLD_URL and NEW_URL must have the same path and query; for a preview under another path, compare two directories that were built alike")
+	default:
+		v.newSite = after.url
 	}
-	v := &versions{
-		urls: map[string]*url.URL{oldVersion: before, newVersion: after}, first: before, newSite: after,
-		transport: rehearsal.NewTransport((&net.Dialer{}).DialContext),
-	}
-	if site == "" {
-		return v, nil
-	}
-	public, err := parseURL("--site", site)
-	if err != nil {
+	if err := v.setSite(o.site); err != nil {
 		return nil, err
 	}
-	if before.RequestURI() != "/" {
-		public.Path, public.RawPath, public.RawQuery = before.Path, before.RawPath, before.RawQuery
+	return v, v.mountDirectories()
+}
+
+func (v *versions) setSite(site string) error {
+	if site == "" {
+		return nil
+	}
+	public, err := safepath.ParseURL(site)
+	if err != nil || public.Host == "" {
+		return cliapp.Usagef("--site must be a URL such as http://localhost:3000, without spaces or credentials")
+	}
+	if v.first.RequestURI() != "/" {
+		public.Path, public.RawPath, public.RawQuery = v.first.Path, v.first.RawPath, v.first.RawQuery
 	}
 	v.first, v.newSite = public, nil
-	return v, nil
+	return nil
 }
 
-// parseURL does not quote the text, which may have a password.
-func parseURL(name, text string) (*url.URL, error) {
-	u, err := safepath.ParseURL(text)
-	if err != nil || u.Host == "" {
-		return nil, cliapp.Usagef("%s must be a URL such as http://localhost:3000, without spaces or credentials", name)
+// mountDirectories serves each directory under the path of the first page.
+func (v *versions) mountDirectories() error {
+	mounted := slices.DeleteFunc([]*directory{v.before.files, v.after.files}, func(d *directory) bool { return d == nil })
+	for _, d := range mounted {
+		d.prefix = strings.TrimSuffix(v.first.Path, "/") + "/"
+		d.isSinglePage = d.hasOnePage() && mounted[0].hasOnePage()
 	}
-	return u, nil
-}
-
-// checkReachable reports a mistyped address or an invalid certificate without the rehearsal's retries.
-func (v *versions) checkReachable(ctx context.Context) error {
-	for _, name := range []string{oldVersion, newVersion} {
-		u, dialer := v.urls[name], &net.Dialer{Timeout: connectTime}
-		dial := dialer.DialContext
-		if u.Scheme == "https" {
-			dial = (&tls.Dialer{NetDialer: dialer}).DialContext
-		}
-		conn, err := dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), u.Scheme)))
-		if err != nil {
-			return cliapp.Failf("UNREACHABLE", "cannot connect to the %s version: %v", name, err)
-		}
-		_ = conn.Close()
+	old := v.before.files
+	switch {
+	case old == nil:
+	case len(old.pages) == 0:
+		return cliapp.Usagef("%q has no HTML file; name the directory that your build writes, such as dist", old.path)
+	case !slices.Contains(old.pages, ""):
+		v.first = v.first.ResolveReference(&url.URL{Path: old.prefix + old.pages[0]})
 	}
 	return nil
 }
 
+// areLocal reports whether neither version can have visitors.
+func (v *versions) areLocal() bool {
+	return classify.IsLocal(v.before.url) && classify.IsLocal(v.after.url)
+}
+
+func (v *versions) areDirectories() bool { return v.before.files != nil && v.after.files != nil }
+
 func (v *versions) RoundTrip(req *http.Request) (*http.Response, error) {
-	server := v.urls[req.URL.Host]
+	server := v.before
+	if req.URL.Host == newVersion {
+		server = v.after
+	}
+	if server.files != nil {
+		return server.files.RoundTrip(req)
+	}
 	req = req.Clone(req.Context())
-	req.URL.Scheme, req.URL.Host = server.Scheme, server.Host
+	req.URL.Scheme, req.URL.Host = server.url.Scheme, server.url.Host
+	server.addHeader(req.Header)
 	return v.transport.RoundTrip(req)
 }
 

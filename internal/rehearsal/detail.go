@@ -8,6 +8,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -24,7 +27,7 @@ func passed(pages int, detail string) *pluginv1.EvaluateReply {
 }
 
 func (r *run) pass() *pluginv1.EvaluateReply {
-	working := len(r.working())
+	working := len(r.working()) + len(r.pagesWhere(r.isPartlyCompared))
 	causes := strings.Join(r.causes(), ", ")
 	switch {
 	case len(r.pages) == 0:
@@ -38,23 +41,44 @@ func (r *run) pass() *pluginv1.EvaluateReply {
 	case working == 0:
 		return passed(0, "nothing was compared: every page is untested ("+causes+")")
 	}
-	detail := fmt.Sprintf("no difference on %s in %d requests", plural(working, "page"), r.stable.requests+r.canary.requests)
+	detail := fmt.Sprintf("no difference on %s in %d requests", report.Plural(working, "page"), r.stable.requests+r.canary.requests)
 	if n := len(r.pagesWhere(r.isUntested)); n > 0 {
-		detail += fmt.Sprintf("; %s could not be compared (%s)", plural(n, "page"), causes)
+		detail += fmt.Sprintf("; %s could not be compared (%s)", report.Plural(n, "page"), causes)
 	}
 	for _, note := range r.notes[:min(len(r.notes), maxNotes)] {
 		detail += "; note: " + note
 	}
 	if more := len(r.notes) - maxNotes; more > 0 {
-		detail += "; " + plural(more, "more note")
+		detail += "; " + report.Plural(more, "more note")
 	}
-	return passed(working, detail)
+	return passed(working, detail+r.describeCoverage())
+}
+
+// isPartlyCompared reports whether a page has the same status and files, but its content was not seen.
+// In a rollout that includes an empty page, which may be all that an API serves without a token.
+func (r *run) isPartlyCompared(p *page) bool {
+	if !p.matched || p.outcome != untested || p.cause == loginRequired {
+		return false
+	}
+	return p.cause != emptyPage || !r.options.BothVersions
+}
+
+// describeCoverage continues a detail. It names the largest gap, and the evidence has the others.
+func (r *run) describeCoverage() string {
+	if !r.explorer.on {
+		return ""
+	}
+	text := "; compared " + r.coverage.String()
+	if len(r.coverage.Skipped) > 0 {
+		text += ", and not " + slices.MaxFunc(r.coverage.Skipped, func(a, b report.Gap) int { return a.Count - b.Count }).String()
+	}
+	return text
 }
 
 // isUntested leaves out a page that requires a login, if it was also opened with the test account.
 func (r *run) isUntested(p *page) bool {
 	replaces := func(other *page) bool { return other.loggedIn && other != p && *other.url == *p.url }
-	isReplaced := p.cause == loginRequired && slices.ContainsFunc(r.pages, replaces)
+	isReplaced := p.cause == loginRequired && !p.crawled && slices.ContainsFunc(r.pages, replaces)
 	return p.outcome == untested && !isReplaced
 }
 
@@ -64,7 +88,10 @@ func (r *run) working() (names []string) {
 		names = append(names, r.nameOf(p))
 	}
 	for _, p := range r.pagesWhere(func(p *page) bool { return p.matched && p.cause == loginRequired && !p.loggedIn }) {
-		if login := r.hostOf(p.url) + routeOf(p.reference.url); !slices.Contains(names, login) {
+		if p.reference == nil || !p.reference.requiresLogin() {
+			continue
+		}
+		if login := r.hostOf(p.url) + discover.Route(p.reference.url); !slices.Contains(names, login) {
 			names = append(names, login)
 		}
 	}
@@ -134,7 +161,34 @@ func (r *run) describe(p *page) string {
 	if p.endpoint != "" {
 		text += "; the endpoint is " + p.endpoint + ", and another one works"
 	}
+	if link := r.crawl.frontier.Find(p.url); link != nil && link.Versions&discover.Canary != 0 && p.isLinked() {
+		if p.crawled || p.loss.symptom == classify.NotFound.String() {
+			text += "; the link is on " + link.Source
+		}
+	}
+	if typed := r.typedURL(p); typed != r.pathOf(p) {
+		text += "; the URL is " + typed
+	}
 	return text
+}
+
+// typedURL is a page's path. For dona compare, it includes a listed query without its secrets.
+func (r *run) typedURL(p *page) string {
+	if r.options.BothVersions && p.hasListedQuery() {
+		return safepath.WithoutSecrets(p.url.RequestURI())
+	}
+	return p.url.EscapedPath()
+}
+
+// pathOf includes the query only if another listed page has the same path.
+func (r *run) pathOf(p *page) string {
+	isTwin := func(other *page) bool {
+		return other.Listed && other.url.Path == p.url.Path && other.url.RawQuery != p.url.RawQuery
+	}
+	if p.hasListedQuery() && slices.ContainsFunc(r.pages, isTwin) {
+		return r.typedURL(p)
+	}
+	return p.url.EscapedPath()
 }
 
 func (r *run) describeRequest(p *page, v *variant) string {
@@ -151,13 +205,13 @@ func (r *run) nameOf(p *page) string {
 	case p.landing:
 		return fmt.Sprintf("%.120s (after logging in)", p.url.EscapedPath())
 	case p.loggedIn:
-		return fmt.Sprintf("%.120s (logged in)", p.url.EscapedPath())
+		return fmt.Sprintf("%.120s (logged in)", r.pathOf(p))
 	case p.isLinked():
-		return fmt.Sprintf("%s%.120s", r.hostOf(p.url), localName(p.url))
+		return fmt.Sprintf("%s%.120s", r.hostOf(p.url), discover.LocalName(p.url))
 	case !p.isPublic():
 		return r.hostOf(p.url) + strings.TrimPrefix(p.route(), "GET ")
 	}
-	return fmt.Sprintf("%s%.120s", r.hostOf(p.url), p.url.EscapedPath())
+	return fmt.Sprintf("%s%.120s", r.hostOf(p.url), r.pathOf(p))
 }
 
 // hostOf returns "" for the site's main host.
@@ -166,11 +220,4 @@ func (r *run) hostOf(u *url.URL) string {
 		return ""
 	}
 	return fmt.Sprintf("%.64s", u.Host)
-}
-
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

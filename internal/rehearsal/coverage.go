@@ -1,0 +1,95 @@
+package rehearsal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/safepath"
+)
+
+// maxExamples is how many pages a gap in the coverage names.
+const maxExamples = 100
+
+// remedies have the way to include the pages of a cause, for a rollout and for dona compare.
+var remedies = map[cause]struct{ rollout, command string }{
+	overLimit:      {"raise explore_pages", "raise --pages"},
+	noTime:         {"exclude slow pages with rehearse_exclude", "leave out slow pages with --exclude"},
+	endedEarly:     {"fix or accept the differences", "fix or accept the differences"},
+	excluded:       {"remove the path from rehearse_exclude", "remove the path from --exclude or rehearse_exclude"},
+	mayAct:         {"list safe ones in the sitemap or in rehearse_paths", "list safe ones in the sitemap or with --path"},
+	markedNoFollow: {"list safe ones in the sitemap or in rehearse_paths", "list safe ones with --path, or add --ignore-robots if a whole page has it"},
+	disallowed:     {"allow " + userAgent + " there", "add --ignore-robots"},
+	loginRequired:  {"set explore_login, and list them in rehearse_paths", "set explore_login in a --file, and list them with --path"},
+	notFollowed:    {"list the target in rehearse_paths", "list the target with --path, or name the public site with --site"},
+	rateLimited:    {"exempt " + clientAddress + " from the limit", "exempt this client from the limit"},
+	emptyPage:      {"list pages that have content in rehearse_paths", "check the host name that the application expects, and set it with --site"},
+	noBrowser:      {"use explore: browser", "install Chromium, and use --explore browser"},
+	notOpened:      {"list them in rehearse_paths", "list them with --path"},
+	sparedStable:   {"run dona compare", ""},
+	withheld:       {"list their API in rehearse_paths, if it accepts GET", "list their API with --path, if it accepts GET"},
+}
+
+// measureCoverage accounts for every known page. It sends no request.
+func (r *run) measureCoverage() (c report.Coverage) {
+	c.Skipped, c.Incomplete = []report.Gap{}, r.crawl.frontier.Incomplete
+	for _, p := range r.pages {
+		switch {
+		case p.outcome != untested:
+			c.Known++
+			c.Compared++
+		case !r.isUntested(p):
+		case p.isPublic():
+			r.addGap(&c, p.cause, r.nameOf(p))
+		default:
+			r.addGap(&c, p.cause, "")
+		}
+	}
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	r.markTaken()
+	for _, link := range r.crawl.frontier.Links {
+		if r.isTaken(link) {
+			continue
+		}
+		name := fmt.Sprintf("%s%.120s", r.hostOf(link.URL), safepath.WithoutSecrets(discover.LocalName(link.URL)))
+		r.addGap(&c, cmp.Or(r.skipCause(ended, link), r.crawl.ended), name)
+	}
+	return c
+}
+
+func (r *run) addGap(c *report.Coverage, why cause, name string) {
+	at := slices.IndexFunc(c.Skipped, func(g report.Gap) bool { return g.Cause == string(why) })
+	if at < 0 {
+		remedy := remedies[why].rollout
+		if r.options.BothVersions {
+			remedy = remedies[why].command
+		}
+		at = len(c.Skipped)
+		c.Skipped = append(c.Skipped, report.Gap{Cause: string(why), Remedy: remedy, Examples: []string{}})
+	}
+	gap := &c.Skipped[at]
+	c.Known++
+	gap.Count++
+	if name != "" && len(gap.Examples) < maxExamples && !slices.Contains(gap.Examples, name) {
+		gap.Examples = append(gap.Examples, name)
+	}
+}
+
+// otherSite returns an origin that has more links than a site with very few, and so may be its name.
+func (r *run) otherSite() (origin string) {
+	most := len(r.crawl.frontier.Links)
+	if most > discover.MaxOfKind {
+		return ""
+	}
+	for _, other := range slices.Sorted(maps.Keys(r.crawl.frontier.OtherSites)) {
+		if links := r.crawl.frontier.OtherSites[other]; links > most {
+			origin, most = other, links
+		}
+	}
+	return origin
+}

@@ -1,0 +1,212 @@
+package rehearsal
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// The crawl requests the pages that are neither listed nor representative. It surveys each once,
+// without the browser, and passes only the suspects to probes.
+const (
+	// In a rollout, no page is begun after crawlTime. Its suspects then get confirmTime.
+	crawlTime   = 2 * time.Minute
+	confirmTime = 90 * time.Second
+	// timePerPage extends the crawl of both versions, which is limited by stable's pace.
+	timePerPage = time.Second
+
+	// Without pauses, crawlWorkers share each batch of pages.
+	crawlWorkers = 4
+	crawlBatch   = 16
+
+	// The crawl ends after maxBroken pages, or after maxBlocked in a row that it could not see.
+	maxBroken  = 100
+	maxBlocked = 2 * crawlBatch
+	// maxOpened limits the crawled pages that the browser opens.
+	maxOpened = 20
+)
+
+// A crawl is the state of following links and sitemaps.
+type crawl struct {
+	frontier *discover.Frontier
+	robots   map[robotsKey]*discover.Robots
+	limit    int // explore_pages
+	pages    int // that count toward it
+	kinds    map[string]int
+	tested   map[linkKey]linkResult
+
+	ended   cause // why the remaining pages were not requested
+	blocked int
+	opened  int
+
+	served           map[string]*page // one page of each kind that the canary has served
+	toleratedScripts map[string]bool  // the top directories of missing scripts that are no difference
+	askedStable      map[bool]int     // suspects of a rollout, by whether they are server errors
+}
+
+func newCrawl(limit int) crawl {
+	return crawl{
+		frontier: discover.NewFrontier(), robots: map[robotsKey]*discover.Robots{}, limit: limit, ended: endedEarly,
+		kinds: map[string]int{}, tested: map[linkKey]linkResult{},
+		served: map[string]*page{}, toleratedScripts: map[string]bool{}, askedStable: map[bool]int{},
+	}
+}
+
+// extraCrawlTime is how much longer than a rollout's a crawl may take.
+func (r *run) extraCrawlTime() time.Duration {
+	if !r.options.BothVersions {
+		return 0
+	}
+	return time.Duration(r.crawl.limit) * timePerPage
+}
+
+// shouldCrawl is false if the crawl could not change the result of a rollout, or has no baseline.
+func (r *run) shouldCrawl() bool {
+	isUp := r.unreachable == nil && r.baseline.lost == nil && r.canary.hasServed
+	hasBaseline := slices.ContainsFunc(r.pages, func(p *page) bool { return p.matched || p.outcome != untested })
+	isUseful := r.options.BothVersions || r.mayPass()
+	return r.explorer.on && isUp && (hasBaseline && isUseful)
+}
+
+// crawlSite ends before the rehearsal's own time limit, so that it never holds a rollout.
+func (r *run) crawlSite(ctx context.Context) {
+	end, _ := ctx.Deadline()
+	available := min(crawlTime+r.extraCrawlTime()+confirmTime, time.Until(end)-requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, available)
+	defer cancel()
+	r.beginUntil = time.Now().Add(available)
+	if r.options.BothVersions {
+		r.reportUntil = r.beginUntil
+		r.returnUndecided()
+	}
+	r.readSitemaps(ctx)
+	for {
+		r.markTaken()
+		pages := r.survey(ctx)
+		if len(pages) == 0 {
+			pages = r.selectCrawledForBrowser(ctx)
+		}
+		if len(pages) == 0 && len(r.open) == 0 {
+			return
+		}
+		if len(pages) == 0 {
+			r.finishProbes(ctx) // a page that recovers may have further links
+		}
+		r.sweep(ctx, r.probesFor(pages))
+		for _, p := range slices.DeleteFunc(pages, r.isOpen) {
+			p.reference.release()
+		}
+	}
+}
+
+// returnUndecided leaves the representative pages that a difference has cut short to the crawl.
+func (r *run) returnUndecided() {
+	before := len(r.pages)
+	r.pages = slices.DeleteFunc(r.pages, func(p *page) bool { return p.isLinked() && p.cause == endedEarly })
+	r.crawl.pages -= before - len(r.pages)
+}
+
+// obstacle returns why the crawl cannot begin another page, or "".
+func (r *run) obstacle(ctx context.Context) cause {
+	isDecided := r.hasDifference() && !r.options.BothVersions
+	isDown := r.unreachable != nil || r.baseline.lost != nil
+	switch {
+	case ctx.Err() != nil, time.Until(r.beginUntil) < confirmTime:
+		return noTime
+	case isDecided, isDown, r.differences >= maxBroken:
+		return endedEarly
+	case r.crawl.blocked >= maxBlocked:
+		return rateLimited
+	}
+	return ""
+}
+
+// survey requests pages until it has enough suspects for a sweep, or none is left.
+func (r *run) survey(ctx context.Context) (suspects []*page) {
+	for len(suspects) < maxOpen {
+		if r.crawl.ended = r.obstacle(ctx); r.crawl.ended != "" {
+			break
+		}
+		r.crawl.ended = overLimit
+		batch := r.nextBatch(ctx)
+		if len(batch) == 0 {
+			break
+		}
+		for i, canary := range r.fetchBatch(ctx, batch) {
+			if r.triage(ctx, batch[i], canary) {
+				suspects = append(suspects, batch[i])
+			}
+			batch[i].reference.release()
+		}
+		if r.options.Progress != nil {
+			r.options.Progress(len(r.pages), max(len(r.pages), len(r.crawl.frontier.Links)))
+		}
+	}
+	for _, p := range suspects {
+		p.reference = nil // its probe requests stable again
+	}
+	return suspects
+}
+
+// nextBatch has one page, unless requests are concurrent.
+func (r *run) nextBatch(ctx context.Context) (batch []*page) {
+	size := 1
+	if r.isUnpaced() {
+		size = crawlBatch
+	}
+	for len(batch) < size && r.crawl.pages < r.crawl.limit {
+		link := r.crawl.frontier.Next()
+		if link == nil {
+			break
+		}
+		if r.isTaken(link) || r.skipCause(ctx, link) != "" {
+			continue
+		}
+		link.Taken = true
+		target := &pageTarget{Page: &donav1.Page{}, url: link.URL, robots: r.robotsOf(ctx, r.stable, link.URL), crawled: true}
+		batch = append(batch, &page{pageTarget: target, cause: noTime})
+		r.crawl.pages++
+	}
+	r.pages = append(r.pages, batch...)
+	return batch
+}
+
+// fetchBatch returns the canary's views. If both versions are crawled, it sets each page's reference.
+func (r *run) fetchBatch(ctx context.Context, batch []*page) []*view {
+	views := make([]*view, len(batch))
+	jobs := make(chan int, len(batch))
+	for i := range batch {
+		jobs <- i
+	}
+	close(jobs)
+	var workers sync.WaitGroup
+	for range min(crawlWorkers, len(batch)) {
+		workers.Go(func() {
+			for i := range jobs {
+				views[i] = r.fetchCrawled(ctx, batch[i])
+			}
+		})
+	}
+	workers.Wait()
+	return views
+}
+
+// fetchCrawled reads the text of a page only if the versions' bodies differ.
+func (r *run) fetchCrawled(ctx context.Context, p *page) *view {
+	canary := r.canary.request(ctx, r.canary.endpoints[r.crawl.pages%len(r.canary.endpoints)], p.pageTarget)
+	if !r.options.BothVersions {
+		return r.canary.skim(p.pageTarget, canary)
+	}
+	stable := r.stable.request(ctx, r.stable.endpoints[r.baseline.current], p.pageTarget)
+	if stable.hasSameContent(&canary) {
+		w := r.canary.skim(p.pageTarget, canary)
+		p.reference = w.copyFor(stable)
+		return w
+	}
+	p.reference = r.stable.summarize(p.pageTarget, stable)
+	return r.canary.summarize(p.pageTarget, canary)
+}

@@ -1,0 +1,46 @@
+package rehearsal
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/browser"
+)
+
+// An explorer has what the requests to both variants share.
+type explorer struct {
+	Transport     http.RoundTripper // to the endpoints
+	Browser       browser.Browser   // optional
+	Public, Local http.RoundTripper // to other sites, and to other ports of this machine; optional
+	Secret        string            // of the login
+
+	on        bool               // the explore setting
+	keepLines bool               // keep the text of anonymous pages for a report
+	stop      context.CancelFunc // ends the rehearsal
+	err       error              // of the browser
+
+	publicFiles fileCache
+	local       localAPIs
+}
+
+// usesLocalAPI reports whether the browser's requests to other local ports are sent.
+func (e *explorer) usesLocalAPI() bool { return e.local.inUse() }
+
+// fail ends the rehearsal, because the browser is no longer usable.
+func (e *explorer) fail(ctx context.Context, err error) {
+	if ctx.Err() == nil {
+		e.err = err
+		e.stop()
+	}
+}
+
+// hasSecret reports whether a URL or a body contains the password, as it is or in a usual encoding.
+func (e *explorer) hasSecret(text string) bool {
+	inQuery, _ := url.QueryUnescape(text) // empty if the text is not encoded like that
+	inPath, _ := url.PathUnescape(text)
+	inJSON := strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(text)
+	return slices.ContainsFunc([]string{text, inQuery, inPath, inJSON}, func(form string) bool { return strings.Contains(form, e.Secret) })
+}

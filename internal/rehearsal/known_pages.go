@@ -1,0 +1,201 @@
+package rehearsal
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/safepath"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	// sitemapTime limits the reading of one version's sitemaps.
+	sitemapTime = 20 * time.Second
+	// sitemapDepth puts the pages of a sitemap after those that the first page links to.
+	sitemapDepth = 1
+)
+
+type robotsKey struct {
+	variant *variant
+	host    string
+}
+
+// addLinks makes the links of both versions of a public page known to the crawl.
+func (r *run) addLinks(p *page, canary *view) {
+	stable := p.reference
+	isSource := !p.loggedIn && (p.isRequired() || p.isLinked())
+	add := func(w *view, versions discover.Versions) {
+		base, anchors := w.takeAnchors()
+		if !isSource || len(anchors) == 0 {
+			return
+		}
+		from := discover.Source{
+			Name: r.nameOf(p), Site: p.url, URL: w.url, Base: base, Versions: versions, Compared: stable != nil, NoFollow: r.hasNoFollow(w),
+		}
+		if link := r.crawl.frontier.Find(p.url); link != nil && p.isLinked() {
+			from.Depth = link.Depth
+		}
+		if p.hasListedQuery() {
+			from.Ignore = p.sharesListedQuery
+		}
+		r.crawl.frontier.Add(from, anchors)
+	}
+	if stable != nil && stable.isCopy {
+		add(canary, discover.Stable|discover.Canary)
+		return
+	}
+	if stable != nil {
+		add(stable, discover.Stable)
+	}
+	add(canary, discover.Canary)
+}
+
+func (r *run) hasNoFollow(w *view) bool {
+	inBrowser := w.isRendered() && w.shown.NoFollow
+	return (w.noFollow || inBrowser) && !r.options.IgnoreRobots
+}
+
+func (r *run) isLinkedBy(p *page, version discover.Versions) bool {
+	link := r.crawl.frontier.Find(p.url)
+	return link != nil && link.Versions&version != 0
+}
+
+// markTaken notes the URLs that were compared before the crawl, including the targets of redirects.
+func (r *run) markTaken() {
+	for _, p := range r.pagesWhere(func(p *page) bool { return !p.crawled && !p.loggedIn }) {
+		r.taken[p.url.Host+discover.LocalName(p.url)] = true
+		if p.first && p.reference != nil {
+			r.taken[p.url.Host+discover.LocalName(p.reference.url)] = true
+		}
+	}
+}
+
+func (r *run) isTaken(link *discover.Link) bool {
+	return link.Taken || r.taken[link.URL.Host+discover.LocalName(link.URL)]
+}
+
+// skipCause returns why the crawl must not request a known page, or "".
+func (r *run) skipCause(ctx context.Context, link *discover.Link) cause {
+	switch {
+	case safepath.Excluded(link.URL.Path, r.stable.settings.Exclude):
+		return excluded
+	case !link.Followable:
+		return markedNoFollow
+	case !link.InSitemap && !safepath.SafePublicLink(link.URL):
+		return mayAct
+	case !r.robotsOf(ctx, r.stable, link.URL).Allows(link.URL):
+		return disallowed
+	case link.Versions == discover.Canary && !r.robotsOf(ctx, r.canary, link.URL).Allows(link.URL):
+		return disallowed
+	}
+	return ""
+}
+
+// robotsOf reads a version's robots.txt for the host of a URL, once.
+func (r *run) robotsOf(ctx context.Context, v *variant, u *url.URL) *discover.Robots {
+	key := robotsKey{v, u.Host}
+	if r.crawl.robots[key] != nil {
+		return r.crawl.robots[key]
+	}
+	if ctx.Err() != nil {
+		return &discover.Robots{} // no further page is requested
+	}
+	content, ok := r.readRobots(ctx, v, u)
+	robots := discover.ParseRobots(content, userAgent)
+	switch {
+	case r.options.IgnoreRobots:
+		robots = &discover.Robots{Sitemaps: robots.Sitemaps}
+	case v == r.canary: // stable's rules apply too
+	case !ok && !r.firstPage().failsOnStable:
+		robots = discover.DenyAll()
+		r.note("no links were followed, because /robots.txt could not be read from %s", v.name)
+	case !robots.Allows(&url.URL{Path: inventedPath}):
+		r.note("robots.txt forbids following links; allow the user agent %s there, or list pages in rehearse_paths", userAgent)
+	}
+	r.crawl.robots[key] = robots
+	return robots
+}
+
+func (r *run) readRobots(ctx context.Context, v *variant, site *url.URL) (content string, ok bool) {
+	target := site.ResolveReference(&url.URL{Path: "/robots.txt"})
+	if safepath.Excluded(target.Path, v.settings.Exclude) {
+		return "", false
+	}
+	for tries := 1; ; tries++ {
+		got := r.getFile(ctx, v, target, "text/plain", discover.MaxRobots)
+		if !got.transient() || tries == briefRetries {
+			return string(got.body), !got.transient()
+		}
+		sleepUntil(ctx, time.Now().Add(retryPause))
+	}
+}
+
+func (r *run) getFile(ctx context.Context, v *variant, u *url.URL, mediaType string, limit int64) response {
+	endpoint := v.endpoints[0]
+	if v == r.stable {
+		endpoint = v.endpoints[r.baseline.current]
+	}
+	return v.get(ctx, endpoint, v.locate(u), &pageTarget{Page: &donav1.Page{MediaType: mediaType}}, limit)
+}
+
+// readSitemaps reads stable's only if both versions are crawled.
+func (r *run) readSitemaps(ctx context.Context) {
+	if r.options.BothVersions {
+		r.readSitemapsOf(ctx, r.stable, discover.Stable)
+	}
+	r.readSitemapsOf(ctx, r.canary, discover.Canary)
+	r.addSitemap("the directory", discover.Stable, r.options.StableFiles)
+	r.addSitemap("the directory", discover.Canary, r.options.CanaryFiles)
+}
+
+func (r *run) readSitemapsOf(ctx context.Context, v *variant, version discover.Versions) {
+	var queue []string
+	for _, p := range r.pages {
+		isXML := strings.HasSuffix(strings.TrimSuffix(p.url.Path, ".gz"), ".xml")
+		if p.Listed && isXML && !p.loggedIn {
+			queue = append(queue, p.url.RequestURI())
+		}
+	}
+	robots := r.robotsOf(ctx, v, r.site)
+	queue = append(queue, robots.Sitemaps...)
+	if usual := r.site.ResolveReference(&url.URL{Path: "sitemap.xml"}); len(queue) == 0 && robots.Allows(usual) {
+		queue = append(queue, usual.RequestURI())
+	}
+	var read []string
+	for began := time.Now(); len(queue) > 0; queue = queue[1:] {
+		target := discover.Resolve(r.site, queue[0])
+		if target == nil || slices.Contains(read, target.RequestURI()) || safepath.Excluded(target.Path, v.settings.Exclude) {
+			continue
+		}
+		if len(read) == discover.MaxSitemaps || time.Since(began) > sitemapTime || r.crawl.frontier.Incomplete && len(read) > 0 {
+			r.crawl.frontier.Incomplete = true
+			return
+		}
+		read = append(read, target.RequestURI())
+		target.Scheme, target.Host = r.site.Scheme, r.site.Host
+		got := r.getFile(ctx, v, target, "application/xml", discover.MaxSitemapSize)
+		if got.transient() {
+			r.note("the sitemap %.120s on %s %s, so its pages are not known", target.EscapedPath(), v.name, got.describe())
+			continue
+		}
+		sitemap := discover.ParseSitemap(got.body)
+		r.addSitemap(target.EscapedPath(), version, sitemap.Pages)
+		r.crawl.frontier.Incomplete = r.crawl.frontier.Incomplete || sitemap.Truncated
+		queue = append(queue, sitemap.Sitemaps[:min(len(sitemap.Sitemaps), discover.MaxSitemaps)]...)
+	}
+}
+
+func (r *run) addSitemap(name string, version discover.Versions, paths []string) {
+	anchors := make([]discover.Anchor, len(paths))
+	for i, path := range paths {
+		anchors[i].Reference = path
+	}
+	from := discover.Source{
+		Name: name, Site: r.site, URL: r.site, Base: r.site, Versions: version, Depth: sitemapDepth, Sitemap: true, Compared: r.options.BothVersions,
+	}
+	r.crawl.frontier.Add(from, anchors)
+}

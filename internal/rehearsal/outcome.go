@@ -1,0 +1,86 @@
+package rehearsal
+
+import (
+	"context"
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
+)
+
+// match closes a probe whose latest attempt had no loss.
+func (r *run) match(ctx context.Context, t *probe, canary *view) {
+	p := t.page
+	r.flaky = r.flaky || t.loss != nil
+	switch {
+	case p.crawled:
+		r.settle(ctx, p, canary)
+		r.close(t)
+		return
+	case !p.reference.succeeded():
+		r.skip(t, causeOf(p.reference))
+		return
+	case !canary.succeeded() && canary.redirect != nil:
+		r.skip(t, notFollowed)
+		return
+	case !canary.succeeded():
+		r.skip(t, acceptedChange)
+		return
+	}
+	r.recordWorking(ctx, p, canary)
+	if len(r.accepted) > 0 && !p.wasSplit && firstLoss(p.reference, canary, func(string) bool { return false }) != nil {
+		p.accepted = true
+	}
+	r.close(t)
+	if canary.isRendered() {
+		p.approved = canary
+	}
+	if p.isPublic() && !p.loggedIn {
+		r.noteLimits(p, canary)
+		r.noteRendering(p, canary)
+	}
+}
+
+// noteLimits records what a matching page lacks, or what of it was not tested.
+func (r *run) noteLimits(p *page, canary *view) {
+	request := r.describeRequest(p, r.canary)
+	if lost := p.reference.outline.lostKeys(canary.outline); lost > 0 {
+		r.note("%s lacks %s of %s", request, report.Plural(lost, "JSON key"), r.stable.name)
+	}
+	if canary.loaded.incomplete || canary.loaded.rateLimited {
+		r.note("%s has assets that were not loaded, because of a limit", request)
+	}
+	if broken := canary.loaded.broken; len(broken) > 0 {
+		r.note("the asset %.120s %s; that is accepted, or %s serves none like it either", broken[0].path, broken[0].problem, r.stable.name)
+	}
+}
+
+// skip closes a probe without a comparison. The result of another endpoint remains valid.
+func (r *run) skip(t *probe, why cause) {
+	p := t.page
+	if p.matched {
+		p.uneven = true
+		r.note("GET %s was not compared on %s: %s", r.nameOf(p), t.endpoint, why)
+	} else {
+		p.outcome, p.cause = untested, why
+	}
+	r.close(t)
+}
+
+// fail closes a probe whose loss remains.
+func (r *run) fail(t *probe, result outcome, why cause) {
+	p := t.page
+	p.outcome, p.cause, p.loss = result, why, t.loss
+	if p.matched && len(r.canary.endpoints) > 1 {
+		p.endpoint = t.endpoint
+	}
+	if result == differs {
+		r.differences++
+	} else if p.crawled {
+		r.note("%s %s, which could not be confirmed", r.describeRequest(p, r.canary), t.loss.what)
+	}
+	r.close(t)
+}
+
+func (r *run) close(t *probe) {
+	r.open = slices.DeleteFunc(r.open, func(other *probe) bool { return other == t })
+}
