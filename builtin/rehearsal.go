@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/internal/browser/chromium"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -44,7 +45,7 @@ type rehearsalConfig struct {
 func (rehearsalAnalysis) Configure(context.Context, rehearsalConfig) error { return nil }
 
 func (rehearsalAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
-	o := rehearsal.Options{Transport: rehearsal.NewTransport(dialEndpoint)}
+	o := rehearsal.Options{Transport: fetch.NewTransport(dialEndpoint)}
 	if rehearsal.HasOwnSecret(req.GetQuery(), req.GetService()) {
 		c, _ := plugin.Config[rehearsalConfig](ctx)
 		o.Secret = c.LoginSecret
@@ -74,7 +75,7 @@ func rehearseInBrowser(ctx context.Context, o rehearsal.Options, req *pluginv1.E
 	}
 	defer debug.FreeOSMemory() // the plugin then idles until the next release
 	defer started.Close()
-	o.Browser, o.Public = started, rehearsal.NewPublicTransport()
+	o.Browser, o.Public = started, fetch.NewPublicTransport()
 	o.Pictures, o.PictureWidth = 1, thumbnailWidth
 	result := rehearsal.Run(ctx, o, req)
 	if result.BrowserFailed && result.Reply.Verdict == donav1.Verdict_VERDICT_MISSING {

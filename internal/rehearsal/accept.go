@@ -12,7 +12,7 @@ import (
 func (r *run) entries(differing []*page) (entries []string) {
 	var names []string
 	for _, p := range differing {
-		names = append(names, p.loss.symptom+":"+p.route())
+		names = append(names, p.loss.Symptom+":"+p.route())
 	}
 	names = distinct(names)
 	for _, name := range names {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 )
 
 // dona-kube recognizes these texts, and replaces what does not apply to Kubernetes.
@@ -23,11 +24,11 @@ func (p *page) isUnnamed() bool { return strings.HasPrefix(p.Url, "/") }
 const ProtocolAdvice = "it does not speak plain HTTP/1.1; gRPC, HTTP/2 and TLS services are judged only by their traffic"
 
 // adviceFor returns "" unless a response shows why stable served no page.
-func adviceFor(stable *view) string {
+func adviceFor(stable *fetch.View) string {
 	switch {
-	case stable.speaksOtherProtocol():
+	case stable.SpeaksOtherProtocol():
 		return ProtocolAdvice
-	case stable.status == http.StatusUnauthorized:
+	case stable.Status == http.StatusUnauthorized:
 		return "set explore_login to a test account or a header with a token, or list public pages in rehearse_paths"
 	}
 	return ""
@@ -46,7 +47,7 @@ func (r *run) baselineAdvice() string {
 
 // mayRejectHost reports whether a new check of the Host header could explain a page's difference.
 func (r *run) mayRejectHost(p *page) bool {
-	switch p.loss.symptom {
+	switch p.loss.Symptom {
 	case classify.ClientError.String():
 		return p.isUnnamed()
 	case classify.Denied.String(), classify.NotFound.String(), classify.Redirect.String():
@@ -57,20 +58,20 @@ func (r *run) mayRejectHost(p *page) bool {
 
 // protectedVariants names those that respond like a gateway that requires a credential.
 func (r *run) protectedVariants() (names []string) {
-	for _, v := range []*variant{r.stable, r.canary} {
-		if v.deniesFirstPage {
-			names = append(names, v.name)
+	for _, v := range []*fetch.Variant{r.stable, r.canary} {
+		if v.DeniesFirstPage {
+			names = append(names, v.Name)
 		}
 	}
 	return names
 }
 
 // basePathOf returns the path under which a page expects to be served, if none of its files is found.
-func basePathOf(w *view) string {
-	broken := w.brokenFiles()
-	loadsCode := w.loaded.working > 0 || w.isRendered() && w.shown.loadsCode()
-	if loadsCode || len(broken) == 0 || strings.Count(broken[0].path, "/") < 2 {
+func basePathOf(w *fetch.View) string {
+	broken := w.BrokenFiles()
+	loadsCode := w.Loaded.Working > 0 || w.IsRendered() && w.Shown.LoadsCode()
+	if loadsCode || len(broken) == 0 || strings.Count(broken[0].Path, "/") < 2 {
 		return ""
 	}
-	return "/" + discover.TopDirectory(broken[0].path) + "/"
+	return "/" + discover.TopDirectory(broken[0].Path) + "/"
 }

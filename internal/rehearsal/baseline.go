@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // downAfter is how many failures show that a stable variant that has served nothing is down.
@@ -23,18 +25,18 @@ type baseline struct {
 }
 
 // viewStable tries other endpoints if one cannot be reached.
-func (r *run) viewStable(ctx context.Context, p *page) (w *view) {
+func (r *run) viewStable(ctx context.Context, p *page) (w *fetch.View) {
 	b := &r.baseline
-	for range r.stable.endpoints {
-		w = r.stable.view(ctx, r.stable.endpoints[b.current], p.pageTarget)
-		if !w.succeeded() {
-			b.current = (b.current + 1) % len(r.stable.endpoints)
+	for range r.stable.Endpoints {
+		w = r.stable.View(ctx, r.stable.Endpoints[b.current], p.Target)
+		if !w.Succeeded() {
+			b.current = (b.current + 1) % len(r.stable.Endpoints)
 		}
-		if !w.unreachable() {
+		if !w.Unreachable() {
 			break
 		}
 	}
-	if w.transient() {
+	if w.Transient() {
 		b.failures++
 	}
 	return w
@@ -42,59 +44,59 @@ func (r *run) viewStable(ctx context.Context, p *page) (w *view) {
 
 // askStable reports whether it has got a new reference for a page. Otherwise a later attempt
 // retries, until stable has failed often enough to close the probe.
-func (r *run) askStable(ctx context.Context, t *probe, canary *view) bool {
+func (r *run) askStable(ctx context.Context, t *probe, canary *fetch.View) bool {
 	b := &r.baseline
-	isDown := !r.stable.hasServed && b.failures >= downAfter
+	isDown := !r.stable.HasServed && b.failures >= downAfter
 	switch {
 	case b.lost != nil:
-		b.unverified = b.unverified || canary.looksBroken() && !canary.unreachable()
+		b.unverified = b.unverified || canary.LooksBroken() && !canary.Unreachable()
 		r.giveUp(t, stableUnreachable, true)
 		return false
-	case isDown && !canary.looksBroken() && r.stable.wasReached: // do not delay its fix
+	case isDown && !canary.LooksBroken() && r.stable.WasReached: // do not delay its fix
 		r.giveUp(t, stableFails, true)
 		return false
-	case !t.stable.isDue():
+	case !t.stable.IsDue():
 		return false
 	}
 	stable := r.viewStable(ctx, t.page)
-	if isReference(stable, canary) || t.page.crawled && isCrawlReference(stable) {
-		r.flaky = r.flaky || t.stable.failures > 0
-		t.page.reference, t.stable = stable, retries{}
+	if isReference(stable, canary) || t.page.Crawled && isCrawlReference(stable) {
+		r.flaky = r.flaky || t.stable.Failures > 0
+		t.page.Reference, t.stable = stable, fetch.Retries{}
 		return true
 	}
-	if b.problem == "" && !t.page.loggedIn {
-		b.problem = r.describeRequest(t.page, r.stable) + " " + stable.describe()
+	if b.problem == "" && !t.page.LoggedIn {
+		b.problem = r.describeRequest(t.page, r.stable) + " " + stable.Describe()
 		b.advice = adviceFor(stable)
 	}
-	t.stable.add(&stable.response)
+	t.stable.Add(&stable.Response)
 	switch {
-	case t.stable.failures < retriesFor(t, stable, canary) && !r.isSettled(t, stable, canary):
+	case t.stable.Failures < retriesFor(t, stable, canary) && !r.isSettled(t, stable, canary):
 	case t.loss == nil && r.isFix(stable, canary):
 		t.page.failsOnStable = true
 		r.addLinks(t.page, canary)
 		r.recordWorking(ctx, t.page, canary)
 		r.close(t)
-	case stable.unreachable():
-		b.lost = stable.err
-	case stable.rateLimited() && canary.symptom == classify.Failure:
-		t.loss = &loss{symptom: canary.symptom.String(), what: canary.describe()}
+	case stable.Unreachable():
+		b.lost = stable.Err
+	case stable.RateLimited() && canary.Symptom == classify.Failure:
+		t.loss = &rules.Loss{Symptom: canary.Symptom.String(), What: canary.Describe()}
 		r.fail(t, untested, unconfirmed)
 	default:
-		t.page.failsOnStable = r.stable.hasServed && stable.status == http.StatusInternalServerError
-		r.giveUp(t, causeOf(stable), stable.transient() || stable.status != canary.status)
+		t.page.failsOnStable = r.stable.HasServed && stable.Status == http.StatusInternalServerError
+		r.giveUp(t, causeOf(stable), stable.Transient() || stable.Status != canary.Status)
 	}
 	return false
 }
 
 // isSettled reports whether it is not worth waiting for stable to recover, because both variants
 // have started, and are likely to keep failing a page alike.
-func (r *run) isSettled(t *probe, stable, canary *view) bool {
-	if stable.speaksOtherProtocol() {
+func (r *run) isSettled(t *probe, stable, canary *fetch.View) bool {
+	if stable.SpeaksOtherProtocol() {
 		return true
 	}
-	hasStarted := r.stable.hasServed && r.canary.hasServed
-	failAlike := stable.status == canary.status && !stable.throttled() && !stable.unreachable()
-	isImpatient := t.loss == nil && (r.options.Unpaced || t.page.crawled)
+	hasStarted := r.stable.HasServed && r.canary.HasServed
+	failAlike := stable.Status == canary.Status && !stable.Throttled() && !stable.Unreachable()
+	isImpatient := t.loss == nil && (r.options.Unpaced || t.page.Crawled)
 	return hasStarted && failAlike && isImpatient
 }
 
@@ -109,39 +111,39 @@ func (r *run) giveUp(t *probe, why cause, disturbed bool) {
 
 // isReference reports whether stable's response says what to expect of the canary. One without
 // content, such as a redirect to another site, rules out only the plainest faults.
-func isReference(stable, canary *view) bool {
-	isNormal := stable.excused && !stable.transient() || stable.redirect != nil
-	return stable.succeeded() || isNormal && lostResponse(stable, canary) != nil
+func isReference(stable, canary *fetch.View) bool {
+	isNormal := stable.Excused && !stable.Transient() || stable.Redirect != nil
+	return stable.Succeeded() || isNormal && rules.LostResponse(stable, canary) != nil
 }
 
 // retriesFor returns how often stable must fail a page before the rehearsal stops requesting it.
-func retriesFor(t *probe, stable, canary *view) int {
-	alike := stable.status == canary.status
+func retriesFor(t *probe, stable, canary *fetch.View) int {
+	alike := stable.Status == canary.Status
 	switch {
-	case alike && (stable.symptom == classify.Denied || stable.redirect != nil):
+	case alike && (stable.Symptom == classify.Denied || stable.Redirect != nil):
 		return 1
-	case stable.unreachable(), !stable.transient():
-		return briefRetries
+	case stable.Unreachable(), !stable.Transient():
+		return fetch.BriefRetries
 	case t.loss != nil:
-		return longRetries
-	case !canary.looksBroken(), canary.rateLimited():
-		return briefRetries
+		return fetch.LongRetries
+	case !canary.LooksBroken(), canary.RateLimited():
+		return fetch.BriefRetries
 	case alike:
-		return patientRetries
+		return fetch.PatientRetries
 	}
-	return longRetries
+	return fetch.LongRetries
 }
 
 // causeOf explains a response of stable that has no content.
-func causeOf(stable *view) cause {
+func causeOf(stable *fetch.View) cause {
 	switch {
-	case stable.rateLimited():
+	case stable.RateLimited():
 		return rateLimited
-	case stable.requiresLogin():
+	case stable.RequiresLogin():
 		return loginRequired
-	case stable.redirect != nil:
+	case stable.Redirect != nil:
 		return notFollowed
-	case stable.excused:
+	case stable.Excused:
 		return acceptedChange
 	}
 	return stableFails
@@ -151,22 +153,22 @@ func causeOf(stable *view) cause {
 const maxWithoutCORS = 3
 
 // completeCORS tests a page with an Origin if it may be meant for other sites.
-func (r *run) completeCORS(ctx context.Context, p *page, canary *view) {
-	stable := p.reference
-	if !stable.succeeded() || !canary.succeeded() || r.stable.usesForm(p.pageTarget) {
+func (r *run) completeCORS(ctx context.Context, p *page, canary *fetch.View) {
+	stable := p.Reference
+	if !stable.Succeeded() || !canary.Succeeded() || r.stable.UsesForm(p.Target) {
 		return
 	}
-	mayBeAPI := !p.isLinked() && (!stable.isHTML() || stable.cors.varies)
-	isUnknown := mayBeAPI && !stable.cors.isKnown && r.baseline.withoutCORS < maxWithoutCORS
-	if stable.cors.origin == "" && !isUnknown {
+	mayBeAPI := !p.IsLinked() && (!stable.IsHTML() || stable.CORS.Varies)
+	isUnknown := mayBeAPI && !stable.CORS.IsKnown && r.baseline.withoutCORS < maxWithoutCORS
+	if stable.CORS.Origin == "" && !isUnknown {
 		return
 	}
-	r.canary.testCORS(ctx, p.pageTarget, canary)
-	if canary.cors.read || stable.cors.origin != "" {
+	r.canary.TestCORS(ctx, p.Target, canary)
+	if canary.CORS.Read || stable.CORS.Origin != "" {
 		return
 	}
-	r.stable.testCORS(ctx, p.pageTarget, stable)
-	if stable.cors.origin == "" {
+	r.stable.TestCORS(ctx, p.Target, stable)
+	if stable.CORS.Origin == "" {
 		r.baseline.withoutCORS++
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/browser/browsertest"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -64,7 +65,7 @@ func (c cdn) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// inBrowser prepares a trial of the page / in real time.
+// InBrowser prepares a trial of the page / in real time.
 func (tr *trial) inBrowser(t *testing.T, b browser.Browser) (Options, *pluginv1.EvaluateRequest) {
 	if tr.input == nil {
 		tr.input = &pluginv1.Rehearsal{}
@@ -72,7 +73,7 @@ func (tr *trial) inBrowser(t *testing.T, b browser.Browser) (Options, *pluginv1.
 	tr.input.Explore, tr.input.Pages = "browser", []*donav1.Page{{Url: "https://example.com/", Listed: true}}
 	tr.input.Accepted = []string{"slow"} // the machine may be busy
 	listeners := map[string]*bufconn.Listener{"v1:80": tr.serve(t, tr.stable), "v2:80": tr.serve(t, tr.canary)}
-	transport := NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
+	transport := fetch.NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
 		return listeners[address].DialContext(ctx)
 	})
 	return Options{Transport: transport, Browser: b, Public: cdn{tr}, Secret: testPassword, Pictures: 1, PictureWidth: 400},
@@ -133,7 +134,7 @@ func TestRenderedPages(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			tr := &trial{stable: scripted(c.stable), canary: scripted(c.canary)}
 			r := newRun(tr.inBrowser(t, b))
-			r.explorer.stop = func() { t.Fatal(r.explorer.err) }
+			r.explorer.Stop = func() { t.Fatal(r.explorer.Err) }
 			first := &probe{page: r.pages[0], endpoint: "v2:80"}
 			r.attempt(t.Context(), first)
 			if first.loss != nil && c.want == "works" {
@@ -141,10 +142,10 @@ func TestRenderedPages(t *testing.T) {
 			}
 			got := string(first.page.cause)
 			switch {
-			case first.page.approved != nil && first.page.reference.isRendered():
+			case first.page.approved != nil && first.page.Reference.IsRendered():
 				got = "works"
 			case first.loss != nil:
-				got = first.loss.symptom + ": " + first.loss.what
+				got = first.loss.Symptom + ": " + first.loss.What
 			}
 			if !regexp.MustCompile("^" + c.want).MatchString(got) {
 				t.Errorf("got %q with the notes %q, want %q", got, r.notes, c.want)

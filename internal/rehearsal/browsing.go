@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // rememberedInBrowser is how many remembered pages the browser opens. It opens the others only if
@@ -18,63 +20,63 @@ const rememberedInBrowser = 30
 func (r *run) selectForBrowser() {
 	remembered := 0
 	for _, p := range r.pages {
-		if !p.isRequired() && cmp.Or(p.MediaType, mediaHTML) == mediaHTML {
+		if !p.isRequired() && cmp.Or(p.MediaType, fetch.MediaHTML) == fetch.MediaHTML {
 			remembered++
 		}
-		p.inBrowser = r.explorer.Browser != nil && (p.isRequired() || remembered <= rememberedInBrowser)
+		p.InBrowser = r.explorer.Browser != nil && (p.isRequired() || remembered <= rememberedInBrowser)
 	}
 }
 
 // moveToBrowser reports whether the browser has yet to decide about a page whose markup differs.
-func (r *run) moveToBrowser(p *page, canary *view) bool {
-	if r.explorer.Browser == nil || p.inBrowser || !canary.isHTML() {
+func (r *run) moveToBrowser(p *page, canary *fetch.View) bool {
+	if r.explorer.Browser == nil || p.InBrowser || !canary.IsHTML() {
 		return false
 	}
-	p.inBrowser = true
+	p.InBrowser = true
 	return true
 }
 
 // isApproved reports whether a response is like one that the browser has found to work.
-func (p *page) isApproved(w *view) bool {
-	return p.approved != nil && firstLoss(p.approved, w, func(string) bool { return false }) == nil
+func (p *page) isApproved(w *fetch.View) bool {
+	return p.approved != nil && rules.FirstLoss(p.approved, w, func(string) bool { return false }) == nil
 }
 
 // renderReference reports whether the browser has shown a page of both variants. Otherwise the
 // markup decides, which requires the canary's assets.
-func (r *run) renderReference(ctx context.Context, t *probe, canary *view) bool {
-	if canary.shown == nil {
+func (r *run) renderReference(ctx context.Context, t *probe, canary *fetch.View) bool {
+	if canary.Shown == nil {
 		return false
 	}
-	stable := t.page.reference
-	expected := canary.shown.text.length / 2
+	stable := t.page.Reference
+	expected := canary.Shown.VisibleText.Length / 2
 	if t.loss != nil { // stable may have the same fault a moment later
 		expected = math.MaxInt
 	}
-	r.stable.render(ctx, t.page.pageTarget, stable, max(expected, minText/4))
-	if canary.isRendered() && !stable.isRendered() {
-		r.canary.loadAssets(ctx, canary)
+	r.stable.Render(ctx, t.page.Target, stable, max(expected, fetch.MinText/4))
+	if canary.IsRendered() && !stable.IsRendered() {
+		r.canary.LoadAssets(ctx, canary)
 	}
-	return stable.isRendered() && canary.isRendered()
+	return stable.IsRendered() && canary.IsRendered()
 }
 
 // noteRendering records what the browser saw on a matching page, but is no difference.
-func (r *run) noteRendering(p *page, canary *view) {
-	stable := p.reference
+func (r *run) noteRendering(p *page, canary *fetch.View) {
+	stable := p.Reference
 	switch {
-	case canary.shown == nil:
+	case canary.Shown == nil:
 		return
-	case !stable.isRendered() || !canary.isRendered():
+	case !stable.IsRendered() || !canary.IsRendered():
 		r.note("GET %s does not load in the browser, so only its markup was compared", r.nameOf(p))
 		return
-	case stable.shown.text.length == 0 && len(stable.shown.withheld) > 0:
-		r.note("GET %s shows no text on %s without %.120s, which is not requested", r.nameOf(p), r.stable.name, stable.shown.withheld[0].name)
+	case stable.Shown.VisibleText.Length == 0 && len(stable.Shown.NotSent) > 0:
+		r.note("GET %s shows no text on %s without %.120s, which is not requested", r.nameOf(p), r.stable.Name, stable.Shown.NotSent[0].Name)
 	}
 	if exception := r.unknownException(canary); exception != "" {
 		r.noteOnce(p, "throws "+exception)
 	}
-	for _, f := range canary.shown.files {
-		if isNewlyBroken(f, stable.shown.files, canary.shown.files) {
-			r.noteOnce(p, f.describe())
+	for _, f := range canary.Shown.Files {
+		if rules.IsNewlyBroken(f, stable.Shown.Files, canary.Shown.Files) {
+			r.noteOnce(p, f.Describe())
 			break
 		}
 	}
@@ -88,10 +90,10 @@ func (r *run) noteOnce(p *page, what string) {
 }
 
 // unknownException returns an exception of a rendered page that no page of stable has shown, or "".
-func (r *run) unknownException(canary *view) string {
-	for _, exception := range canary.shown.allExceptions() {
-		if !r.stable.faults[signatureOf(exception)] {
-			return printable(exception)
+func (r *run) unknownException(canary *fetch.View) string {
+	for _, exception := range canary.Shown.AllExceptions() {
+		if !r.stable.Faults[fetch.SignatureOf(exception)] {
+			return rules.Printable(exception)
 		}
 	}
 	return ""
@@ -99,43 +101,43 @@ func (r *run) unknownException(canary *view) string {
 
 // rememberTemplate records that the browser has opened a kind of page, and whether that ran the same
 // code on both versions, without loading any data.
-func (r *run) rememberTemplate(p *page, canary *view) {
+func (r *run) rememberTemplate(p *page, canary *fetch.View) {
 	p.isHTML = true
-	if !canary.isRendered() {
+	if !canary.IsRendered() {
 		return
 	}
-	r.openedKinds[discover.Kind(p.url)] = true
-	stable := p.reference
-	if stable == nil || !stable.isRendered() || p.outcome != works {
+	r.openedKinds[discover.Kind(p.URL)] = true
+	stable := p.Reference
+	if stable == nil || !stable.IsRendered() || p.outcome != works {
 		return
 	}
-	if stable.shown.code == canary.shown.code && len(stable.shown.data) == 0 {
+	if stable.Shown.Code == canary.Shown.Code && len(stable.Shown.Data) == 0 {
 		r.staticTemplates[templateOf(p, canary)] = true
 	}
 }
 
-func templateOf(p *page, w *view) string {
-	template := discover.Kind(p.url)
-	for _, a := range w.assets {
-		template += " " + a.url.RequestURI()
+func templateOf(p *page, w *fetch.View) string {
+	template := discover.Kind(p.URL)
+	for _, a := range w.Assets {
+		template += " " + a.URL.RequestURI()
 	}
 	return template
 }
 
 // mayRepeatTemplate reports whether the markup may show that the browser need not open a representative page.
 func (r *run) mayRepeatTemplate(p *page) bool {
-	isRepresentative := p.isLinked() && !p.crawled && !discover.HasInnerRoute(p.url)
-	return r.options.BothVersions && isRepresentative && r.openedKinds[discover.Kind(p.url)]
+	isRepresentative := p.IsLinked() && !p.Crawled && !discover.HasInnerRoute(p.URL)
+	return r.options.BothVersions && isRepresentative && r.openedKinds[discover.Kind(p.URL)]
 }
 
 // openUnlessUnchanged opens a page in the browser, unless both its markup and its code are unchanged.
-func (r *run) openUnlessUnchanged(ctx context.Context, p *page, canary *view) {
-	isUnchanged := p.reference.content == canary.content && r.staticTemplates[templateOf(p, canary)]
-	if isUnchanged && !canary.isShell() {
+func (r *run) openUnlessUnchanged(ctx context.Context, p *page, canary *fetch.View) {
+	isUnchanged := p.Reference.Content == canary.Content && r.staticTemplates[templateOf(p, canary)]
+	if isUnchanged && !canary.IsShell() {
 		return
 	}
-	p.inBrowser = true
-	r.canary.render(ctx, p.pageTarget, canary, p.expectedText())
+	p.InBrowser = true
+	r.canary.Render(ctx, p.Target, canary, p.ExpectedText())
 }
 
 // selectCrawledForBrowser prefers the pages that have changed or are new, then one of each kind, and
@@ -150,14 +152,14 @@ func (r *run) selectCrawledForBrowser(ctx context.Context) (pages []*page) {
 	}
 	for _, isWanted := range []func(*page) bool{
 		func(p *page) bool { return p.isAdded || p.hasChanged && changed[r.nameOf(p)] },
-		func(p *page) bool { return !r.openedKinds[discover.Kind(p.url)] },
+		func(p *page) bool { return !r.openedKinds[discover.Kind(p.URL)] },
 		func(p *page) bool { return p.cause == notOpened },
 	} {
 		for _, p := range r.pages {
-			isCandidate := p.crawled && p.isHTML && !p.inBrowser
+			isCandidate := p.Crawled && p.isHTML && !p.InBrowser
 			if isCandidate && r.crawl.opened < maxOpened && isWanted(p) {
-				p.inBrowser, p.reference = true, nil
-				r.openedKinds[discover.Kind(p.url)] = true
+				p.InBrowser, p.Reference = true, nil
+				r.openedKinds[discover.Kind(p.URL)] = true
 				r.crawl.opened++
 				pages = append(pages, p)
 			}
@@ -168,14 +170,14 @@ func (r *run) selectCrawledForBrowser(ctx context.Context) (pages []*page) {
 
 // pictures opens a page of both variants once more, unless its content may be confidential.
 func (r *run) pictures(ctx context.Context, p *page) (pictures report.Pictures) {
-	stable := p.reference
-	isData := stable != nil && stable.succeeded() && !stable.isHTML()
+	stable := p.Reference
+	isData := stable != nil && stable.Succeeded() && !stable.IsHTML()
 	mayShow := r.mayQuote(p) && !isData
 	if r.explorer.Browser == nil || r.options.Pictures == 0 || !mayShow {
 		return pictures
 	}
 	width := r.options.PictureWidth
-	pictures.Stable = r.stable.picture(ctx, r.stable.endpoints[r.baseline.current], p.pageTarget, width)
-	pictures.Canary = r.canary.picture(ctx, cmp.Or(p.endpoint, r.canary.endpoints[0]), p.pageTarget, width)
+	pictures.Stable = r.stable.Picture(ctx, r.stable.Endpoints[r.baseline.current], p.Target, width)
+	pictures.Canary = r.canary.Picture(ctx, cmp.Or(p.endpoint, r.canary.Endpoints[0]), p.Target, width)
 	return pictures
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -16,15 +18,15 @@ const inventedPath = "/dodona-no-such-page"
 // A catchAll is how a site responds to inventedPath. If stable serves that, any visitor can have
 // any path remembered.
 type catchAll struct {
-	stable   *view
+	stable   *fetch.View
 	varies   bool // each response has other content, such as a nonce
 	onCanary bool
 }
 
 // serves reports whether a response of stable comes from the catch-all route.
-func (c *catchAll) serves(w *view) bool {
-	alike := c.stable.succeeded() && c.stable.mediaType == w.mediaType && c.stable.content.size == w.content.size
-	return alike && (c.varies || c.stable.content == w.content)
+func (c *catchAll) serves(w *fetch.View) bool {
+	alike := c.stable.Succeeded() && c.stable.MediaType == w.MediaType && c.stable.Content.Size == w.Content.Size
+	return alike && (c.varies || c.stable.Content == w.Content)
 }
 
 // rejections are the symptoms of a path that was blocked or removed on purpose.
@@ -34,43 +36,43 @@ var rejections = []classify.Symptom{classify.NotFound, classify.Denied, classify
 func (r *run) isNoPage(ctx context.Context, t *probe) bool {
 	p := t.page
 	switch {
-	case p.isRequired(), p.isLinked(), p.matched:
+	case p.isRequired(), p.IsLinked(), p.matched:
 		return false
-	case classify.IsHidden(p.url.Path):
+	case classify.IsHidden(p.URL.Path):
 		return true
-	case !slices.Contains(rejections, classify.ParseSymptom(t.loss.symptom)):
+	case !slices.Contains(rejections, classify.ParseSymptom(t.loss.Symptom)):
 		return false
 	}
 	c := r.catchAllOf(ctx, t)
-	if c == nil || !c.serves(p.reference) {
+	if c == nil || !c.serves(p.Reference) {
 		return false
 	}
 	// A single-page application serves its real pages from that route too.
-	isDeepLink := func(p *page) bool { return p.url.Path != "/" && path.Ext(p.url.Path) == "" && c.stable.hasScripts }
+	isDeepLink := func(p *page) bool { return p.URL.Path != "/" && path.Ext(p.URL.Path) == "" && c.stable.HasScripts }
 	stillWorks := func(other *page) bool {
-		isCompared := other.outcome == works && other.reference != nil
-		return isCompared && isDeepLink(other) && c.serves(other.reference)
+		isCompared := other.outcome == works && other.Reference != nil
+		return isCompared && isDeepLink(other) && c.serves(other.Reference)
 	}
 	return !isDeepLink(p) || c.onCanary || slices.ContainsFunc(r.pages, stillWorks)
 }
 
 // catchAllOf requests inventedPath from a page's host. It returns nil if that is excluded.
 func (r *run) catchAllOf(ctx context.Context, t *probe) *catchAll {
-	target := *t.page.url
-	if c := r.invented[target.Host]; c != nil || safepath.Excluded(inventedPath, r.stable.settings.Exclude) {
+	target := *t.page.URL
+	if c := r.invented[target.Host]; c != nil || safepath.Excluded(inventedPath, r.stable.Settings.Exclude) {
 		return c
 	}
 	target.Path, target.RawPath, target.RawQuery = inventedPath, "", ""
-	invented := &page{pageTarget: &pageTarget{Page: &donav1.Page{MediaType: t.page.MediaType}, url: &target}}
+	invented := &page{Target: &fetch.Target{Page: &donav1.Page{MediaType: t.page.MediaType}, URL: &target}}
 	c := &catchAll{stable: r.viewStable(ctx, invented)}
-	for tries := 1; tries < briefRetries && c.stable.transient(); tries++ {
+	for tries := 1; tries < fetch.BriefRetries && c.stable.Transient(); tries++ {
 		c.stable = r.viewStable(ctx, invented)
 	}
-	if c.stable.succeeded() {
+	if c.stable.Succeeded() {
 		again := r.viewStable(ctx, invented)
-		c.varies = again.succeeded() && again.content != c.stable.content
-		canary := r.canary.view(ctx, t.endpoint, invented.pageTarget)
-		c.onCanary = canary.succeeded() && !hasMoved(c.stable, canary)
+		c.varies = again.Succeeded() && again.Content != c.stable.Content
+		canary := r.canary.View(ctx, t.endpoint, invented.Target)
+		c.onCanary = canary.Succeeded() && !rules.HasMoved(c.stable, canary)
 	}
 	r.invented[target.Host] = c
 	return c

@@ -1,9 +1,11 @@
 // Package rehearsal is the analysis plugin that requests the same pages from stable and the canary
 // before any visitor reaches the canary. A difference is a property that stable has, and that an
-// endpoint of the canary lacks on every attempt. Values are never compared, and bodies never kept.
+// endpoint of the canary lacks on every attempt. Values never decide that.
 //
-// A variant turns a page into a view, and firstLoss compares two views. A probe repeats that until
-// its page has an outcome. A run schedules the probes, and then looks for trends in a series.
+// Package discover finds the pages, fetch turns each into a view, rules compares two views, and report
+// has the result. This package schedules them. A probe repeats one comparison until its page has an
+// outcome. A run probes the listed and the representative pages, looks for trends in a series of
+// requests, and then crawls the rest of the site.
 package rehearsal
 
 import (

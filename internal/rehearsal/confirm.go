@@ -6,23 +6,24 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 )
 
 // pursue decides what a probe's latest loss means. A page differs only if the canary has the loss
 // both before and after stable serves it, which rules out an outage that they share.
-func (r *run) pursue(ctx context.Context, t *probe, canary *view) {
+func (r *run) pursue(ctx context.Context, t *probe, canary *fetch.View) {
 	switch {
 	case t.streak >= minAttempts && r.isNoPage(ctx, t):
 		r.skip(t, notAPage)
 	case !r.persists(t, canary), r.hasDifference():
 	case t.confirmations < confirmationsFor(t, canary):
-		r.stable.forgetWorkingAssets(startTime)
+		r.stable.ForgetWorkingAssets(startTime)
 		if r.askStable(ctx, t, canary) {
 			t.confirmations++
 		}
-	case canary.mayBeBan() && r.isBanned(ctx, t):
+	case canary.MayBeBan() && r.isBanned(ctx, t):
 		r.skip(t, rateLimited)
-	case t.page.crawled && r.crawlCausedLoss(ctx, t):
+	case t.page.Crawled && r.crawlCausedLoss(ctx, t):
 		r.fail(t, untested, unconfirmed)
 		r.crawl.blocked = maxBlocked
 	default:
@@ -31,15 +32,15 @@ func (r *run) pursue(ctx context.Context, t *probe, canary *view) {
 }
 
 // persists reports whether a loss has lasted too long for a cold start or chance.
-func (r *run) persists(t *probe, canary *view) bool {
+func (r *run) persists(t *probe, canary *fetch.View) bool {
 	patience := startTime
 	// Once the other pages of a local version are decided, it has had its time to start.
-	hasStarted := r.options.Unpaced && !slices.ContainsFunc(r.open, func(other *probe) bool { return !other.page.crawled })
+	hasStarted := r.options.Unpaced && !slices.ContainsFunc(r.open, func(other *probe) bool { return !other.page.Crawled })
 	switch {
 	case r.options.Static:
 		patience = 0
 	case hasStarted:
-	case canary.symptom == classify.Failure, canary.loaded.throttled:
+	case canary.Symptom == classify.Failure, canary.Loaded.Throttled:
 		patience = coldStartTime
 	}
 	often := !r.flaky || t.attempts >= flakyAttempts || t.busy >= flakyTime
@@ -48,13 +49,13 @@ func (r *run) persists(t *probe, canary *view) bool {
 }
 
 // confirmationsFor returns how many more times stable must serve a page.
-func confirmationsFor(t *probe, canary *view) int {
+func confirmationsFor(t *probe, canary *fetch.View) int {
 	// The first probe of a page began before stable's first response.
-	isEnclosed := !t.page.matched && !canary.succeeded()
+	isEnclosed := !t.page.matched && !canary.Succeeded()
 	switch {
-	case isEnclosed && t.page.reference.latency >= costlyLatency:
+	case isEnclosed && t.page.Reference.Latency >= fetch.CostlyLatency:
 		return 0
-	case t.loss.symptom == classify.Empty.String(): // a list, such as a queue, may be empty at times
+	case t.loss.Symptom == classify.Empty.String(): // a list, such as a queue, may be empty at times
 		return minAttempts
 	}
 	return 1
@@ -63,14 +64,14 @@ func confirmationsFor(t *probe, canary *view) int {
 // isBanned reports whether the canary has rejected the probe from the start, and now also rejects
 // a page that it has served. It gets more requests than stable, so it exceeds a quota first.
 func (r *run) isBanned(ctx context.Context, t *probe) bool {
-	served := r.canary.firstServed[t.endpoint]
-	return served != nil && t.streak == t.attempts && r.canary.view(ctx, t.endpoint, served).mayBeBan()
+	served := r.canary.FirstServed[t.endpoint]
+	return served != nil && t.streak == t.attempts && r.canary.View(ctx, t.endpoint, served).MayBeBan()
 }
 
 // conclude closes a probe whose loss is confirmed, unless both variants have it on some endpoints.
 func (r *run) conclude(ctx context.Context, t *probe) {
 	p := t.page
-	if r.canary.usesForm(p.pageTarget) { // a session stays on one endpoint
+	if r.canary.UsesForm(p.Target) { // a session stays on one endpoint
 		r.fail(t, differs, "")
 		return
 	}
@@ -83,19 +84,19 @@ func (r *run) conclude(ctx context.Context, t *probe) {
 		return
 	}
 	p.uneven = true
-	r.note("GET %s on %s %s, as does an endpoint of %s", r.nameOf(p), t.endpoint, t.loss.what, r.stable.name)
+	r.note("GET %s on %s %s, as does an endpoint of %s", r.nameOf(p), t.endpoint, t.loss.What, r.stable.Name)
 	r.close(t)
 }
 
 // workingEndpoint returns the view of another endpoint of the canary that has no loss, or nil.
-func (r *run) workingEndpoint(ctx context.Context, t *probe) *view {
+func (r *run) workingEndpoint(ctx context.Context, t *probe) *fetch.View {
 	began := time.Now()
-	for _, endpoint := range r.canary.endpoints {
+	for _, endpoint := range r.canary.Endpoints {
 		if endpoint == t.endpoint || time.Since(began) > turnTime {
 			continue
 		}
-		w := r.canary.viewWithAssets(ctx, endpoint, t.page.pageTarget)
-		if w.succeeded() && r.anyLoss(ctx, t, w) == nil {
+		w := r.canary.ViewWithAssets(ctx, endpoint, t.page.Target)
+		if w.Succeeded() && r.anyLoss(ctx, t, w) == nil {
 			return w
 		}
 	}
@@ -106,13 +107,13 @@ func (r *run) workingEndpoint(ctx context.Context, t *probe) *view {
 // another does not, as with a file that was uploaded to only one machine.
 func (r *run) stableIsUneven(ctx context.Context, t *probe) bool {
 	hasLoss := func(endpoint string) bool {
-		r.stable.forgetBrokenAssets(endpoint)
-		w := r.stable.viewWithAssets(ctx, endpoint, t.page.pageTarget)
+		r.stable.ForgetBrokenAssets(endpoint)
+		w := r.stable.ViewWithAssets(ctx, endpoint, t.page.Target)
 		found := r.lossOf(t.page, w)
-		return found != nil && found.symptom == t.loss.symptom && !w.unreachable()
+		return found != nil && found.Symptom == t.loss.Symptom && !w.Unreachable()
 	}
-	working := t.page.reference.endpoint
-	return slices.ContainsFunc(r.stable.endpoints, func(endpoint string) bool {
+	working := t.page.Reference.Endpoint
+	return slices.ContainsFunc(r.stable.Endpoints, func(endpoint string) bool {
 		for range minAttempts {
 			if endpoint == working || !hasLoss(endpoint) || hasLoss(working) {
 				return false

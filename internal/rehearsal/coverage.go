@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/safepath"
 )
@@ -23,10 +24,10 @@ var remedies = map[cause]struct{ rollout, command string }{
 	excluded:       {"remove the path from rehearse_exclude", "remove the path from --exclude or rehearse_exclude"},
 	mayAct:         {"list safe ones in the sitemap or in rehearse_paths", "list safe ones in the sitemap or with --path"},
 	markedNoFollow: {"list safe ones in the sitemap or in rehearse_paths", "list safe ones with --path, or add --ignore-robots if a whole page has it"},
-	disallowed:     {"allow " + userAgent + " there", "add --ignore-robots"},
+	disallowed:     {"allow " + fetch.UserAgent + " there", "add --ignore-robots"},
 	loginRequired:  {"set explore_login, and list them in rehearse_paths", "set explore_login in a --file, and list them with --path"},
 	notFollowed:    {"list the target in rehearse_paths", "list the target with --path, or name the public site with --site"},
-	rateLimited:    {"exempt " + clientAddress + " from the limit", "exempt this client from the limit"},
+	rateLimited:    {"exempt " + fetch.ClientAddress + " from the limit", "exempt this client from the limit"},
 	emptyPage:      {"list pages that have content in rehearse_paths", "check the host name that the application expects, and set it with --site"},
 	noBrowser:      {"use explore: browser", "install Chromium, and use --explore browser"},
 	notOpened:      {"list them in rehearse_paths", "list them with --path"},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -66,16 +67,16 @@ func (r *run) extraCrawlTime() time.Duration {
 
 // shouldCrawl is false if the crawl could not change the result of a rollout, or has no baseline.
 func (r *run) shouldCrawl() bool {
-	isUp := r.unreachable == nil && r.baseline.lost == nil && r.canary.hasServed
+	isUp := r.unreachable == nil && r.baseline.lost == nil && r.canary.HasServed
 	hasBaseline := slices.ContainsFunc(r.pages, func(p *page) bool { return p.matched || p.outcome != untested })
 	isUseful := r.options.BothVersions || r.mayPass()
-	return r.explorer.on && isUp && (hasBaseline && isUseful)
+	return r.explorer.Explores && isUp && (hasBaseline && isUseful)
 }
 
 // crawlSite ends before the rehearsal's own time limit, so that it never holds a rollout.
 func (r *run) crawlSite(ctx context.Context) {
 	end, _ := ctx.Deadline()
-	available := min(crawlTime+r.extraCrawlTime()+confirmTime, time.Until(end)-requestTimeout)
+	available := min(crawlTime+r.extraCrawlTime()+confirmTime, time.Until(end)-fetch.RequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, available)
 	defer cancel()
 	r.beginUntil = time.Now().Add(available)
@@ -98,7 +99,7 @@ func (r *run) crawlSite(ctx context.Context) {
 		}
 		r.sweep(ctx, r.probesFor(pages))
 		for _, p := range slices.DeleteFunc(pages, r.isOpen) {
-			p.reference.release()
+			p.Reference.Release()
 		}
 	}
 }
@@ -106,7 +107,7 @@ func (r *run) crawlSite(ctx context.Context) {
 // returnUndecided leaves the representative pages that a difference has cut short to the crawl.
 func (r *run) returnUndecided() {
 	before := len(r.pages)
-	r.pages = slices.DeleteFunc(r.pages, func(p *page) bool { return p.isLinked() && p.cause == endedEarly })
+	r.pages = slices.DeleteFunc(r.pages, func(p *page) bool { return p.IsLinked() && p.cause == endedEarly })
 	r.crawl.pages -= before - len(r.pages)
 }
 
@@ -140,14 +141,14 @@ func (r *run) survey(ctx context.Context) (suspects []*page) {
 			if r.triage(ctx, batch[i], canary) {
 				suspects = append(suspects, batch[i])
 			}
-			batch[i].reference.release()
+			batch[i].Reference.Release()
 		}
 		if r.options.Progress != nil {
 			r.options.Progress(len(r.pages), max(len(r.pages), len(r.crawl.frontier.Links)))
 		}
 	}
 	for _, p := range suspects {
-		p.reference = nil // its probe requests stable again
+		p.Reference = nil // its probe requests stable again
 	}
 	return suspects
 }
@@ -167,8 +168,8 @@ func (r *run) nextBatch(ctx context.Context) (batch []*page) {
 			continue
 		}
 		link.Taken = true
-		target := &pageTarget{Page: &donav1.Page{}, url: link.URL, robots: r.robotsOf(ctx, r.stable, link.URL), crawled: true}
-		batch = append(batch, &page{pageTarget: target, cause: noTime})
+		target := &fetch.Target{Page: &donav1.Page{}, URL: link.URL, Robots: r.robotsOf(ctx, r.stable, link.URL), Crawled: true}
+		batch = append(batch, &page{Target: target, cause: noTime})
 		r.crawl.pages++
 	}
 	r.pages = append(r.pages, batch...)
@@ -176,8 +177,8 @@ func (r *run) nextBatch(ctx context.Context) (batch []*page) {
 }
 
 // fetchBatch returns the canary's views. If both versions are crawled, it sets each page's reference.
-func (r *run) fetchBatch(ctx context.Context, batch []*page) []*view {
-	views := make([]*view, len(batch))
+func (r *run) fetchBatch(ctx context.Context, batch []*page) []*fetch.View {
+	views := make([]*fetch.View, len(batch))
 	jobs := make(chan int, len(batch))
 	for i := range batch {
 		jobs <- i
@@ -196,17 +197,17 @@ func (r *run) fetchBatch(ctx context.Context, batch []*page) []*view {
 }
 
 // fetchCrawled reads the text of a page only if the versions' bodies differ.
-func (r *run) fetchCrawled(ctx context.Context, p *page) *view {
-	canary := r.canary.request(ctx, r.canary.endpoints[r.crawl.pages%len(r.canary.endpoints)], p.pageTarget)
+func (r *run) fetchCrawled(ctx context.Context, p *page) *fetch.View {
+	canary := r.canary.Request(ctx, r.canary.Endpoints[r.crawl.pages%len(r.canary.Endpoints)], p.Target)
 	if !r.options.BothVersions {
-		return r.canary.skim(p.pageTarget, canary)
+		return r.canary.Skim(p.Target, canary)
 	}
-	stable := r.stable.request(ctx, r.stable.endpoints[r.baseline.current], p.pageTarget)
-	if stable.hasSameContent(&canary) {
-		w := r.canary.skim(p.pageTarget, canary)
-		p.reference = w.copyFor(stable)
+	stable := r.stable.Request(ctx, r.stable.Endpoints[r.baseline.current], p.Target)
+	if stable.HasSameContent(&canary) {
+		w := r.canary.Skim(p.Target, canary)
+		p.Reference = w.CopyFor(stable)
 		return w
 	}
-	p.reference = r.stable.summarize(p.pageTarget, stable)
-	return r.canary.summarize(p.pageTarget, canary)
+	p.Reference = r.stable.Summarize(p.Target, stable)
+	return r.canary.Summarize(p.Target, canary)
 }

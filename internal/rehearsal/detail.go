@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -41,7 +42,7 @@ func (r *run) pass() *pluginv1.EvaluateReply {
 	case working == 0:
 		return passed(0, "nothing was compared: every page is untested ("+causes+")")
 	}
-	detail := fmt.Sprintf("no difference on %s in %d requests", report.Plural(working, "page"), r.stable.requests+r.canary.requests)
+	detail := fmt.Sprintf("no difference on %s in %d requests", report.Plural(working, "page"), r.stable.Requests+r.canary.Requests)
 	if n := len(r.pagesWhere(r.isUntested)); n > 0 {
 		detail += fmt.Sprintf("; %s could not be compared (%s)", report.Plural(n, "page"), causes)
 	}
@@ -65,7 +66,7 @@ func (r *run) isPartlyCompared(p *page) bool {
 
 // describeCoverage continues a detail. It names the largest gap, and the evidence has the others.
 func (r *run) describeCoverage() string {
-	if !r.explorer.on {
+	if !r.explorer.Explores {
 		return ""
 	}
 	text := "; compared " + r.coverage.String()
@@ -77,8 +78,8 @@ func (r *run) describeCoverage() string {
 
 // isUntested leaves out a page that requires a login, if it was also opened with the test account.
 func (r *run) isUntested(p *page) bool {
-	replaces := func(other *page) bool { return other.loggedIn && other != p && *other.url == *p.url }
-	isReplaced := p.cause == loginRequired && !p.crawled && slices.ContainsFunc(r.pages, replaces)
+	replaces := func(other *page) bool { return other.LoggedIn && other != p && *other.URL == *p.URL }
+	isReplaced := p.cause == loginRequired && !p.Crawled && slices.ContainsFunc(r.pages, replaces)
 	return p.outcome == untested && !isReplaced
 }
 
@@ -87,11 +88,11 @@ func (r *run) working() (names []string) {
 	for _, p := range r.pagesWhere(func(p *page) bool { return p.outcome == works }) {
 		names = append(names, r.nameOf(p))
 	}
-	for _, p := range r.pagesWhere(func(p *page) bool { return p.matched && p.cause == loginRequired && !p.loggedIn }) {
-		if p.reference == nil || !p.reference.requiresLogin() {
+	for _, p := range r.pagesWhere(func(p *page) bool { return p.matched && p.cause == loginRequired && !p.LoggedIn }) {
+		if p.Reference == nil || !p.Reference.RequiresLogin() {
 			continue
 		}
-		if login := r.hostOf(p.url) + discover.Route(p.reference.url); !slices.Contains(names, login) {
+		if login := r.hostOf(p.URL) + discover.Route(p.Reference.URL); !slices.Contains(names, login) {
 			names = append(names, login)
 		}
 	}
@@ -119,16 +120,16 @@ func (r *run) breach(differing []*page) *pluginv1.EvaluateReply {
 	var alike, others []*page
 	var names []string
 	for _, p := range differing {
-		if p.loss.symptom != first.loss.symptom {
+		if p.loss.Symptom != first.loss.Symptom {
 			others = append(others, p)
 			continue
 		}
 		alike = append(alike, p)
-		names = append(names, p.loss.symptom+":"+p.route())
+		names = append(names, p.loss.Symptom+":"+p.route())
 	}
 	reply.Differences = distinct(names)
 	if len(reply.Differences) > maxNamed {
-		reply.Differences = []string{first.loss.symptom}
+		reply.Differences = []string{first.loss.Symptom}
 	}
 	switch more := len(alike) - 1; {
 	case more == 1:
@@ -137,7 +138,7 @@ func (r *run) breach(differing []*page) *pluginv1.EvaluateReply {
 		reply.Detail += fmt.Sprintf("; %d other pages differ in the same way, such as %.60s", more, r.nameOf(alike[1]))
 	}
 	if len(others) > 0 {
-		reply.Detail += fmt.Sprintf("; also, %.60s %s", r.nameOf(others[0]), others[0].loss.what)
+		reply.Detail += fmt.Sprintf("; also, %.60s %s", r.nameOf(others[0]), others[0].loss.What)
 	}
 	if r.mayRejectHost(first) {
 		reply.Detail += "; " + unnamedAdvice
@@ -157,12 +158,12 @@ func distinct(all []string) (unique []string) {
 
 // describe returns a sentence such as "GET / on v2 returns 404; it works on v1".
 func (r *run) describe(p *page) string {
-	text := fmt.Sprintf("%s %s; it %s on %s", r.describeRequest(p, r.canary), p.loss.what, cmp.Or(p.loss.stable, "works"), r.stable.name)
+	text := fmt.Sprintf("%s %s; it %s on %s", r.describeRequest(p, r.canary), p.loss.What, cmp.Or(p.loss.Stable, "works"), r.stable.Name)
 	if p.endpoint != "" {
 		text += "; the endpoint is " + p.endpoint + ", and another one works"
 	}
-	if link := r.crawl.frontier.Find(p.url); link != nil && link.Versions&discover.Canary != 0 && p.isLinked() {
-		if p.crawled || p.loss.symptom == classify.NotFound.String() {
+	if link := r.crawl.frontier.Find(p.URL); link != nil && link.Versions&discover.Canary != 0 && p.IsLinked() {
+		if p.Crawled || p.loss.Symptom == classify.NotFound.String() {
 			text += "; the link is on " + link.Source
 		}
 	}
@@ -175,43 +176,43 @@ func (r *run) describe(p *page) string {
 // typedURL is a page's path. For dona compare, it includes a listed query without its secrets.
 func (r *run) typedURL(p *page) string {
 	if r.options.BothVersions && p.hasListedQuery() {
-		return safepath.WithoutSecrets(p.url.RequestURI())
+		return safepath.WithoutSecrets(p.URL.RequestURI())
 	}
-	return p.url.EscapedPath()
+	return p.URL.EscapedPath()
 }
 
 // pathOf includes the query only if another listed page has the same path.
 func (r *run) pathOf(p *page) string {
 	isTwin := func(other *page) bool {
-		return other.Listed && other.url.Path == p.url.Path && other.url.RawQuery != p.url.RawQuery
+		return other.Listed && other.URL.Path == p.URL.Path && other.URL.RawQuery != p.URL.RawQuery
 	}
 	if p.hasListedQuery() && slices.ContainsFunc(r.pages, isTwin) {
 		return r.typedURL(p)
 	}
-	return p.url.EscapedPath()
+	return p.URL.EscapedPath()
 }
 
-func (r *run) describeRequest(p *page, v *variant) string {
-	if p.landing {
-		return fmt.Sprintf("the page that follows the login at %.120s on %s", p.url.EscapedPath(), v.name)
+func (r *run) describeRequest(p *page, v *fetch.Variant) string {
+	if p.Landing {
+		return fmt.Sprintf("the page that follows the login at %.120s on %s", p.URL.EscapedPath(), v.Name)
 	}
-	return fmt.Sprintf("GET %s on %s", r.nameOf(p), v.name)
+	return fmt.Sprintf("GET %s on %s", r.nameOf(p), v.Name)
 }
 
 // nameOf omits what may be confidential: a query that is not from a link, and the path of a page
 // that is not public.
 func (r *run) nameOf(p *page) string {
 	switch {
-	case p.landing:
-		return fmt.Sprintf("%.120s (after logging in)", p.url.EscapedPath())
-	case p.loggedIn:
+	case p.Landing:
+		return fmt.Sprintf("%.120s (after logging in)", p.URL.EscapedPath())
+	case p.LoggedIn:
 		return fmt.Sprintf("%.120s (logged in)", r.pathOf(p))
-	case p.isLinked():
-		return fmt.Sprintf("%s%.120s", r.hostOf(p.url), discover.LocalName(p.url))
+	case p.IsLinked():
+		return fmt.Sprintf("%s%.120s", r.hostOf(p.URL), discover.LocalName(p.URL))
 	case !p.isPublic():
-		return r.hostOf(p.url) + strings.TrimPrefix(p.route(), "GET ")
+		return r.hostOf(p.URL) + strings.TrimPrefix(p.route(), "GET ")
 	}
-	return fmt.Sprintf("%s%.120s", r.hostOf(p.url), r.pathOf(p))
+	return fmt.Sprintf("%s%.120s", r.hostOf(p.URL), r.pathOf(p))
 }
 
 // hostOf returns "" for the site's main host.

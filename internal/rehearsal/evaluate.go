@@ -14,7 +14,9 @@ import (
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/explore"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -67,10 +69,10 @@ func Run(ctx context.Context, o Options, req *pluginv1.EvaluateRequest) *report.
 		return &report.Result{Reply: passed(0, "nothing was compared: "+req.StableVariant+" has no endpoint")}
 	}
 	r := newRun(o, req)
-	ctx, r.explorer.stop = context.WithTimeout(ctx, timeLimit+r.warmup+r.extraCrawlTime())
-	defer r.explorer.stop()
+	ctx, r.explorer.Stop = context.WithTimeout(ctx, timeLimit+r.warmup+r.extraCrawlTime())
+	defer r.explorer.Stop()
 	reply := r.decide(ctx, req)
-	if r.stable.session.refusals > 0 {
+	if r.stable.Session.Refusals > 0 {
 		reply.State = append(reply.State, loginRefused...)
 	}
 	return r.result(ctx, reply)
@@ -82,7 +84,7 @@ func Missing(detail string) *pluginv1.EvaluateReply {
 }
 
 func (r *run) decide(ctx context.Context, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
-	var trend *loss
+	var trend *rules.Loss
 	r.comparePages(ctx)
 	if r.mayPass() && r.baseline.lost == nil && !r.options.Static {
 		trend = r.findTrend(ctx)
@@ -98,28 +100,28 @@ func (r *run) decide(ctx context.Context, req *pluginv1.EvaluateRequest) *plugin
 	state := stateOf(req)
 	// The next run has current addresses. If they are the same, stable is down.
 	mayRepeat := !req.DryRun && !slices.Equal(bytes.TrimSuffix(req.State, loginRefused), state)
-	mayBeReplaced := mayRepeat && (r.stable.wasReached || r.baseline.unverified)
+	mayBeReplaced := mayRepeat && (r.stable.WasReached || r.baseline.unverified)
 	switch {
 	case r.hasDifference():
 		reply = r.breach(r.pagesWhere(isDifferent))
-	case r.explorer.err != nil:
-		reply.Detail = r.explorer.err.Error()
+	case r.explorer.Err != nil:
+		reply.Detail = r.explorer.Err.Error()
 	case ctx.Err() != nil:
 		reply.Detail = "the pages responded too slowly to finish the rehearsal; exclude slow ones with rehearse_exclude"
 	case r.unreachable != nil:
-		reply.Detail = fmt.Sprintf("the host reaches %s, but not %s: %v", r.stable.name, r.canary.name, r.unreachable)
+		reply.Detail = fmt.Sprintf("the host reaches %s, but not %s: %v", r.stable.Name, r.canary.Name, r.unreachable)
 	case r.baseline.lost != nil && mayBeReplaced:
-		reply.Detail = fmt.Sprintf("%s cannot be reached from the host, so the rehearsal will be repeated: %v", r.stable.name, r.baseline.lost)
+		reply.Detail = fmt.Sprintf("%s cannot be reached from the host, so the rehearsal will be repeated: %v", r.stable.Name, r.baseline.lost)
 		reply.State = state
 	case !r.mayPass():
 		p := r.pagesWhere(isUnconfirmed)[0]
-		reply.Detail = fmt.Sprintf("%s %s, but an outage or a rate limit prevented the confirmation", r.describeRequest(p, r.canary), p.loss.what)
+		reply.Detail = fmt.Sprintf("%s %s, but an outage or a rate limit prevented the confirmation", r.describeRequest(p, r.canary), p.loss.What)
 	case trend != nil:
 		reply.Verdict = donav1.Verdict_VERDICT_BREACH
-		reply.Detail = fmt.Sprintf("%s %s; %s %s", r.canary.name, trend.what, r.stable.name, trend.stable)
-		reply.Differences = []string{trend.symptom}
+		reply.Detail = fmt.Sprintf("%s %s; %s %s", r.canary.Name, trend.What, r.stable.Name, trend.Stable)
+		reply.Differences = []string{trend.Symptom}
 	case r.trendInterrupted:
-		reply.Detail = fmt.Sprintf("%s seems slow or fails some requests, but an outage or a rate limit of %s prevented the confirmation", r.canary.name, r.stable.name)
+		reply.Detail = fmt.Sprintf("%s seems slow or fails some requests, but an outage or a rate limit of %s prevented the confirmation", r.canary.Name, r.stable.Name)
 	default:
 		reply = r.pass()
 	}
@@ -137,9 +139,9 @@ func stateOf(req *pluginv1.EvaluateRequest) []byte {
 
 func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 	in := req.Rehearsal
-	shared := &explorer{
+	shared := &fetch.Explorer{
 		Transport: o.Transport, Browser: o.Browser, Public: o.Public, Local: o.Local, Secret: o.Secret,
-		on: explore.IsOn(in.Explore), keepLines: o.BothVersions,
+		Explores: explore.IsOn(in.Explore), KeepLines: o.BothVersions,
 	}
 	r := &run{
 		options: o, explorer: shared, crawl: newCrawl(int(cmp.Or(in.ExplorePages, explore.DefaultPages))), changes: report.NewChanges(),
@@ -150,26 +152,26 @@ func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 	r.pages, r.site = pagesOf(in)
 	// If the user lists the first page, the last listed one may be on another host.
 	at := slices.IndexFunc(r.pages, func(p *page) bool { return p.Url == req.Site+"/" })
-	if in.Login != nil && at >= 0 && !classify.SameHost(r.pages[at].url, r.site) {
-		r.site = r.pages[at].url
+	if in.Login != nil && at >= 0 && !classify.SameHost(r.pages[at].URL, r.site) {
+		r.site = r.pages[at].URL
 	}
 	for _, p := range r.pages {
-		p.first = p.url == r.site
+		p.First = p.URL == r.site
 	}
 	r.beginUntil, r.reportUntil = r.began.Add(r.scaled(pageTime)+r.warmup), r.began.Add(r.scaled(reportTime))
 	if o.Unpaced && o.Browser == nil {
 		r.reportUntil = r.beginUntil
 	}
-	r.stable, r.canary = newVariants(shared, in, len(r.pages), o.Unpaced)
-	r.stable.name, r.stable.endpoints = req.StableVariant, req.StableAddresses[:min(len(req.StableAddresses), maxEndpoints)]
-	r.canary.name, r.canary.endpoints = req.CanaryVariant, req.CanaryAddresses[:min(len(req.CanaryAddresses), maxEndpoints)]
-	r.canary.site = o.CanarySite
+	r.stable, r.canary = fetch.NewVariants(shared, in, len(r.pages), o.Unpaced)
+	r.stable.Name, r.stable.Endpoints = req.StableVariant, req.StableAddresses[:min(len(req.StableAddresses), maxEndpoints)]
+	r.canary.Name, r.canary.Endpoints = req.CanaryVariant, req.CanaryAddresses[:min(len(req.CanaryAddresses), maxEndpoints)]
+	r.canary.Site = o.CanarySite
 	r.selectForBrowser()
 	if bytes.HasSuffix(req.State, loginRefused) {
-		r.stable.session.refusals++
+		r.stable.Session.Refusals++
 	}
 	if all := len(req.CanaryAddresses); all > maxEndpoints {
-		r.note("only %d of the %d endpoints of %s were tested", maxEndpoints, all, r.canary.name)
+		r.note("only %d of the %d endpoints of %s were tested", maxEndpoints, all, r.canary.Name)
 	}
 	return r
 }
@@ -187,7 +189,7 @@ func pagesOf(in *pluginv1.Rehearsal) (pages []*page, site *url.URL) {
 		if site == nil || p.Listed {
 			site = u
 		}
-		pages = append(pages, &page{pageTarget: &pageTarget{Page: p, url: u}, cause: noTime})
+		pages = append(pages, &page{Target: &fetch.Target{Page: p, URL: u}, cause: noTime})
 	}
 	return pages, site
 }

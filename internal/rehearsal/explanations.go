@@ -5,19 +5,21 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // explain reports whether other pages show that a loss is an ordinary change, and then closes the probe.
-func (r *run) explain(ctx context.Context, t *probe, found *loss, canary *view) bool {
+func (r *run) explain(ctx context.Context, t *probe, found *rules.Loss, canary *fetch.View) bool {
 	p := t.page
-	isPublicPage := r.explorer.on && !p.loggedIn && p.reference.succeeded()
+	isPublicPage := r.explorer.Explores && !p.LoggedIn && p.Reference.Succeeded()
 	switch {
-	case !isPublicPage, t.loss != nil && t.loss.symptom == found.symptom:
+	case !isPublicPage, t.loss != nil && t.loss.Symptom == found.Symptom:
 		return false
 	case r.hasOtherID(ctx, t, canary):
 		p.outcome, p.cause, p.absence = removed, "", "is replaced by a page with another ID"
 		r.close(t)
-	case found.symptom == classify.Empty.String() && r.wasSplit(ctx, p, canary):
+	case found.Symptom == classify.Empty.String() && r.wasSplit(ctx, p, canary):
 		p.wasSplit, p.approved = true, canary
 		r.match(ctx, t, canary)
 	default:
@@ -28,44 +30,44 @@ func (r *run) explain(ctx context.Context, t *probe, found *loss, canary *view) 
 
 // hasOtherID reports whether the canary no longer links to a page, but to a working one of the same
 // route. That happens if a script seeds each version's data with random IDs.
-func (r *run) hasOtherID(ctx context.Context, t *probe, canary *view) bool {
+func (r *run) hasOtherID(ctx context.Context, t *probe, canary *fetch.View) bool {
 	p := t.page
-	if !p.isLinked() || r.isLinkedBy(p, discover.Canary) {
+	if !p.IsLinked() || r.isLinkedBy(p, discover.Canary) {
 		return false
 	}
 	tried := 0
 	for _, link := range r.crawl.frontier.Links {
-		isCandidate := link.IsNew() && discover.DifferOnlyInIDs(link.URL, p.url)
+		isCandidate := link.IsNew() && discover.DifferOnlyInIDs(link.URL, p.URL)
 		if !isCandidate || tried == linkSample || r.skipCause(ctx, link) != "" {
 			continue
 		}
 		tried++
 		other := r.linkedPage(ctx, p, link.URL)
-		other.inBrowser, other.reference = p.inBrowser, p.reference
-		w := r.canary.viewWithAssets(ctx, t.endpoint, other.pageTarget)
-		if !w.succeeded() || r.lossOf(p, w) != nil {
+		other.InBrowser, other.Reference = p.InBrowser, p.Reference
+		w := r.canary.ViewWithAssets(ctx, t.endpoint, other.Target)
+		if !w.Succeeded() || r.lossOf(p, w) != nil {
 			continue
 		}
 		r.addLinks(other, w)
 		// A server error for an unknown ID is a fault, unless stable has it too.
-		return !canary.transient() || r.viewStable(ctx, other).transient()
+		return !canary.Transient() || r.viewStable(ctx, other).Transient()
 	}
 	return false
 }
 
 // wasSplit reports whether the text that a page has lost is now on pages that it newly links to.
-func (r *run) wasSplit(ctx context.Context, p *page, canary *view) bool {
-	stable, first := p.reference, r.firstPage().reference
-	if first == nil || cutDocument(stable, canary) != nil {
+func (r *run) wasSplit(ctx context.Context, p *page, canary *fetch.View) bool {
+	stable, first := p.Reference, r.firstPage().Reference
+	if first == nil || rules.CutDocument(stable, canary) != nil {
 		return false
 	}
-	lost := stable.text.without(canary.text).without(first.text) // the first page has the layout
+	lost := stable.Text.Without(canary.Text).Without(first.Text) // the first page has the layout
 	missing := lost
-	added := linksOnlyIn(canary, r.linksOf(ctx, p, canary), stable, stable.allLinks())
+	added := linksOnlyIn(canary, r.linksOf(ctx, p, canary), stable, stable.AllLinks())
 	for _, link := range added[:min(len(added), maxNewLinks)] {
 		part := r.linkedPage(ctx, p, link)
-		missing = missing.without(r.canary.view(ctx, canary.endpoint, part.pageTarget).text)
-		if moved := lost.without(missing); moved.length > 0 && shrunkText(lost, moved) == nil {
+		missing = missing.Without(r.canary.View(ctx, canary.Endpoint, part.Target).Text)
+		if moved := lost.Without(missing); moved.Length > 0 && rules.ShrunkText(lost, moved) == nil {
 			return true
 		}
 	}

@@ -3,6 +3,8 @@ package rehearsal
 import (
 	"context"
 	"time"
+
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // explore compares the pages behind the login, and then the representative ones.
@@ -11,10 +13,10 @@ func (r *run) explore(ctx context.Context) {
 		return
 	}
 	sources := r.pagesWhere((*page).isRequired)
-	if r.stable.settings.Login != nil && r.mayPass() {
+	if r.stable.Settings.Login != nil && r.mayPass() {
 		r.compareLoggedIn(ctx)
 	}
-	if !r.explorer.on {
+	if !r.explorer.Explores {
 		return
 	}
 	for _, budget := range linkBudgets {
@@ -42,15 +44,15 @@ func (r *run) compareMore(ctx context.Context, pages ...*page) {
 
 func (r *run) probesFor(pages []*page) (probes []*probe) {
 	for i, p := range pages {
-		probes = append(probes, &probe{page: p, endpoint: r.canary.endpoints[(len(r.pages)+i)%len(r.canary.endpoints)]})
+		probes = append(probes, &probe{page: p, endpoint: r.canary.Endpoints[(len(r.pages)+i)%len(r.canary.Endpoints)]})
 	}
 	return probes
 }
 
 // announce reports a page's first loss, before it is confirmed.
-func (r *run) announce(p *page, found *loss) {
+func (r *run) announce(p *page, found *rules.Loss) {
 	if r.options.Suspect != nil && !p.announced {
-		r.options.Suspect(r.describeRequest(p, r.canary) + " " + found.what)
+		r.options.Suspect(r.describeRequest(p, r.canary) + " " + found.What)
 	}
 	p.announced = true
 }

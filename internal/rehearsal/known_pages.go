@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -20,23 +21,23 @@ const (
 )
 
 type robotsKey struct {
-	variant *variant
+	variant *fetch.Variant
 	host    string
 }
 
 // addLinks makes the links of both versions of a public page known to the crawl.
-func (r *run) addLinks(p *page, canary *view) {
-	stable := p.reference
-	isSource := !p.loggedIn && (p.isRequired() || p.isLinked())
-	add := func(w *view, versions discover.Versions) {
-		base, anchors := w.takeAnchors()
+func (r *run) addLinks(p *page, canary *fetch.View) {
+	stable := p.Reference
+	isSource := !p.LoggedIn && (p.isRequired() || p.IsLinked())
+	add := func(w *fetch.View, versions discover.Versions) {
+		base, anchors := w.TakeAnchors()
 		if !isSource || len(anchors) == 0 {
 			return
 		}
 		from := discover.Source{
-			Name: r.nameOf(p), Site: p.url, URL: w.url, Base: base, Versions: versions, Compared: stable != nil, NoFollow: r.hasNoFollow(w),
+			Name: r.nameOf(p), Site: p.URL, URL: w.URL, Base: base, Versions: versions, Compared: stable != nil, NoFollow: r.hasNoFollow(w),
 		}
-		if link := r.crawl.frontier.Find(p.url); link != nil && p.isLinked() {
+		if link := r.crawl.frontier.Find(p.URL); link != nil && p.IsLinked() {
 			from.Depth = link.Depth
 		}
 		if p.hasListedQuery() {
@@ -44,7 +45,7 @@ func (r *run) addLinks(p *page, canary *view) {
 		}
 		r.crawl.frontier.Add(from, anchors)
 	}
-	if stable != nil && stable.isCopy {
+	if stable != nil && stable.IsCopy {
 		add(canary, discover.Stable|discover.Canary)
 		return
 	}
@@ -54,22 +55,22 @@ func (r *run) addLinks(p *page, canary *view) {
 	add(canary, discover.Canary)
 }
 
-func (r *run) hasNoFollow(w *view) bool {
-	inBrowser := w.isRendered() && w.shown.NoFollow
-	return (w.noFollow || inBrowser) && !r.options.IgnoreRobots
+func (r *run) hasNoFollow(w *fetch.View) bool {
+	inBrowser := w.IsRendered() && w.Shown.NoFollow
+	return (w.NoFollow || inBrowser) && !r.options.IgnoreRobots
 }
 
 func (r *run) isLinkedBy(p *page, version discover.Versions) bool {
-	link := r.crawl.frontier.Find(p.url)
+	link := r.crawl.frontier.Find(p.URL)
 	return link != nil && link.Versions&version != 0
 }
 
 // markTaken notes the URLs that were compared before the crawl, including the targets of redirects.
 func (r *run) markTaken() {
-	for _, p := range r.pagesWhere(func(p *page) bool { return !p.crawled && !p.loggedIn }) {
-		r.taken[p.url.Host+discover.LocalName(p.url)] = true
-		if p.first && p.reference != nil {
-			r.taken[p.url.Host+discover.LocalName(p.reference.url)] = true
+	for _, p := range r.pagesWhere(func(p *page) bool { return !p.Crawled && !p.LoggedIn }) {
+		r.taken[p.URL.Host+discover.LocalName(p.URL)] = true
+		if p.First && p.Reference != nil {
+			r.taken[p.URL.Host+discover.LocalName(p.Reference.URL)] = true
 		}
 	}
 }
@@ -81,7 +82,7 @@ func (r *run) isTaken(link *discover.Link) bool {
 // skipCause returns why the crawl must not request a known page, or "".
 func (r *run) skipCause(ctx context.Context, link *discover.Link) cause {
 	switch {
-	case safepath.Excluded(link.URL.Path, r.stable.settings.Exclude):
+	case safepath.Excluded(link.URL.Path, r.stable.Settings.Exclude):
 		return excluded
 	case !link.Followable:
 		return markedNoFollow
@@ -96,7 +97,7 @@ func (r *run) skipCause(ctx context.Context, link *discover.Link) cause {
 }
 
 // robotsOf reads a version's robots.txt for the host of a URL, once.
-func (r *run) robotsOf(ctx context.Context, v *variant, u *url.URL) *discover.Robots {
+func (r *run) robotsOf(ctx context.Context, v *fetch.Variant, u *url.URL) *discover.Robots {
 	key := robotsKey{v, u.Host}
 	if r.crawl.robots[key] != nil {
 		return r.crawl.robots[key]
@@ -105,41 +106,41 @@ func (r *run) robotsOf(ctx context.Context, v *variant, u *url.URL) *discover.Ro
 		return &discover.Robots{} // no further page is requested
 	}
 	content, ok := r.readRobots(ctx, v, u)
-	robots := discover.ParseRobots(content, userAgent)
+	robots := discover.ParseRobots(content, fetch.UserAgent)
 	switch {
 	case r.options.IgnoreRobots:
 		robots = &discover.Robots{Sitemaps: robots.Sitemaps}
 	case v == r.canary: // stable's rules apply too
 	case !ok && !r.firstPage().failsOnStable:
 		robots = discover.DenyAll()
-		r.note("no links were followed, because /robots.txt could not be read from %s", v.name)
+		r.note("no links were followed, because /robots.txt could not be read from %s", v.Name)
 	case !robots.Allows(&url.URL{Path: inventedPath}):
-		r.note("robots.txt forbids following links; allow the user agent %s there, or list pages in rehearse_paths", userAgent)
+		r.note("robots.txt forbids following links; allow the user agent %s there, or list pages in rehearse_paths", fetch.UserAgent)
 	}
 	r.crawl.robots[key] = robots
 	return robots
 }
 
-func (r *run) readRobots(ctx context.Context, v *variant, site *url.URL) (content string, ok bool) {
+func (r *run) readRobots(ctx context.Context, v *fetch.Variant, site *url.URL) (content string, ok bool) {
 	target := site.ResolveReference(&url.URL{Path: "/robots.txt"})
-	if safepath.Excluded(target.Path, v.settings.Exclude) {
+	if safepath.Excluded(target.Path, v.Settings.Exclude) {
 		return "", false
 	}
 	for tries := 1; ; tries++ {
 		got := r.getFile(ctx, v, target, "text/plain", discover.MaxRobots)
-		if !got.transient() || tries == briefRetries {
-			return string(got.body), !got.transient()
+		if !got.Transient() || tries == fetch.BriefRetries {
+			return string(got.Body), !got.Transient()
 		}
-		sleepUntil(ctx, time.Now().Add(retryPause))
+		fetch.SleepUntil(ctx, time.Now().Add(fetch.RetryPause))
 	}
 }
 
-func (r *run) getFile(ctx context.Context, v *variant, u *url.URL, mediaType string, limit int64) response {
-	endpoint := v.endpoints[0]
+func (r *run) getFile(ctx context.Context, v *fetch.Variant, u *url.URL, mediaType string, limit int64) fetch.Response {
+	endpoint := v.Endpoints[0]
 	if v == r.stable {
-		endpoint = v.endpoints[r.baseline.current]
+		endpoint = v.Endpoints[r.baseline.current]
 	}
-	return v.get(ctx, endpoint, v.locate(u), &pageTarget{Page: &donav1.Page{MediaType: mediaType}}, limit)
+	return v.Get(ctx, endpoint, v.Locate(u), &fetch.Target{Page: &donav1.Page{MediaType: mediaType}}, limit)
 }
 
 // readSitemaps reads stable's only if both versions are crawled.
@@ -152,12 +153,12 @@ func (r *run) readSitemaps(ctx context.Context) {
 	r.addSitemap("the directory", discover.Canary, r.options.CanaryFiles)
 }
 
-func (r *run) readSitemapsOf(ctx context.Context, v *variant, version discover.Versions) {
+func (r *run) readSitemapsOf(ctx context.Context, v *fetch.Variant, version discover.Versions) {
 	var queue []string
 	for _, p := range r.pages {
-		isXML := strings.HasSuffix(strings.TrimSuffix(p.url.Path, ".gz"), ".xml")
-		if p.Listed && isXML && !p.loggedIn {
-			queue = append(queue, p.url.RequestURI())
+		isXML := strings.HasSuffix(strings.TrimSuffix(p.URL.Path, ".gz"), ".xml")
+		if p.Listed && isXML && !p.LoggedIn {
+			queue = append(queue, p.URL.RequestURI())
 		}
 	}
 	robots := r.robotsOf(ctx, v, r.site)
@@ -168,7 +169,7 @@ func (r *run) readSitemapsOf(ctx context.Context, v *variant, version discover.V
 	var read []string
 	for began := time.Now(); len(queue) > 0; queue = queue[1:] {
 		target := discover.Resolve(r.site, queue[0])
-		if target == nil || slices.Contains(read, target.RequestURI()) || safepath.Excluded(target.Path, v.settings.Exclude) {
+		if target == nil || slices.Contains(read, target.RequestURI()) || safepath.Excluded(target.Path, v.Settings.Exclude) {
 			continue
 		}
 		if len(read) == discover.MaxSitemaps || time.Since(began) > sitemapTime || r.crawl.frontier.Incomplete && len(read) > 0 {
@@ -178,11 +179,11 @@ func (r *run) readSitemapsOf(ctx context.Context, v *variant, version discover.V
 		read = append(read, target.RequestURI())
 		target.Scheme, target.Host = r.site.Scheme, r.site.Host
 		got := r.getFile(ctx, v, target, "application/xml", discover.MaxSitemapSize)
-		if got.transient() {
-			r.note("the sitemap %.120s on %s %s, so its pages are not known", target.EscapedPath(), v.name, got.describe())
+		if got.Transient() {
+			r.note("the sitemap %.120s on %s %s, so its pages are not known", target.EscapedPath(), v.Name, got.Describe())
 			continue
 		}
-		sitemap := discover.ParseSitemap(got.body)
+		sitemap := discover.ParseSitemap(got.Body)
 		r.addSitemap(target.EscapedPath(), version, sitemap.Pages)
 		r.crawl.frontier.Incomplete = r.crawl.frontier.Incomplete || sitemap.Truncated
 		queue = append(queue, sitemap.Sitemaps[:min(len(sitemap.Sitemaps), discover.MaxSitemaps)]...)

@@ -11,6 +11,8 @@ import (
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -30,12 +32,12 @@ func LoginProblem(detail string) string {
 // compareLoggedIn compares the landing page and the listed pages with the test account. It follows
 // no link, because those of a logged-in user often change something. Stable is always tried first.
 func (r *run) compareLoggedIn(ctx context.Context) {
-	defer r.stable.session.end()
-	defer r.canary.session.end()
-	login := r.stable.settings.Login
+	defer r.stable.Session.End()
+	defer r.canary.Session.End()
+	login := r.stable.Settings.Login
 	problem := ""
 	switch {
-	case r.stable.session.refusals > 0:
+	case r.stable.Session.Refusals > 0:
 	case r.explorer.Secret == "":
 		problem = "it has no secret"
 	case login.Header != "":
@@ -45,8 +47,8 @@ func (r *run) compareLoggedIn(ctx context.Context) {
 	default:
 		problem = r.compareWithForm(ctx)
 	}
-	if r.stable.session.refusals > 0 {
-		problem = r.stable.name + " rejects the account"
+	if r.stable.Session.Refusals > 0 {
+		problem = r.stable.Name + " rejects the account"
 	}
 	if problem != "" {
 		r.loginProblem = loginFailed + problem
@@ -58,12 +60,12 @@ func (r *run) compareLoggedIn(ctx context.Context) {
 func (r *run) loggedInPages(paths ...string) (pages []*page) {
 	for _, text := range paths {
 		u, err := r.site.Parse(text)
-		if err != nil || !classify.SameHost(u, r.site) || safepath.Excluded(u.Path, r.stable.settings.Exclude) {
+		if err != nil || !classify.SameHost(u, r.site) || safepath.Excluded(u.Path, r.stable.Settings.Exclude) {
 			continue
 		}
-		if !slices.ContainsFunc(pages, func(p *page) bool { return *p.url == *u }) {
-			target := &pageTarget{Page: &donav1.Page{Listed: true}, url: u, loggedIn: true, inBrowser: r.explorer.Browser != nil}
-			pages = append(pages, &page{pageTarget: target, cause: noTime})
+		if !slices.ContainsFunc(pages, func(p *page) bool { return *p.URL == *u }) {
+			target := &fetch.Target{Page: &donav1.Page{Listed: true}, URL: u, LoggedIn: true, InBrowser: r.explorer.Browser != nil}
+			pages = append(pages, &page{Target: target, cause: noTime})
 		}
 	}
 	return pages
@@ -72,18 +74,18 @@ func (r *run) loggedInPages(paths ...string) (pages []*page) {
 // compareWithHeader sends the header to no further page once stable has denied one.
 func (r *run) compareWithHeader(ctx context.Context) {
 	var pages []*page
-	paths := r.stable.settings.LoginPaths
+	paths := r.stable.Settings.LoginPaths
 	if len(paths) == 0 {
 		paths = []string{r.site.String()}
 	}
 	for _, p := range r.loggedInPages(paths...) {
 		w := r.viewStable(ctx, p)
-		if w.requiresLogin() || classify.Status(w.status) == classify.Denied {
-			r.stable.session.refusals++
+		if w.RequiresLogin() || classify.Status(w.Status) == classify.Denied {
+			r.stable.Session.Refusals++
 			break
 		}
-		if w.succeeded() {
-			p.reference = w
+		if w.Succeeded() {
+			p.Reference = w
 		}
 		pages = append(pages, p)
 	}
@@ -91,30 +93,30 @@ func (r *run) compareWithHeader(ctx context.Context) {
 }
 
 func (r *run) compareWithForm(ctx context.Context) (problem string) {
-	found := r.loggedInPages(r.stable.settings.Login.Page)
+	found := r.loggedInPages(r.stable.Settings.Login.Page)
 	if len(found) == 0 {
 		return "its page is excluded"
 	}
 	landing := found[0]
-	landing.landing = true
-	r.stable.session.page, r.canary.session.page = landing.pageTarget, landing.pageTarget
+	landing.Landing = true
+	r.stable.Session.Page, r.canary.Session.Page = landing.Target, landing.Target
 	stable := r.viewStable(ctx, landing)
-	for tries := 1; tries < briefRetries && stable.transient(); tries++ {
-		sleepUntil(ctx, r.stable.session.due)
+	for tries := 1; tries < fetch.BriefRetries && stable.Transient(); tries++ {
+		fetch.SleepUntil(ctx, r.stable.Session.Due)
 		stable = r.viewStable(ctx, landing)
 	}
 	switch {
-	case !r.stable.session.result.shown.Submitted:
-		return fmt.Sprintf("%.120s has no password field on %s", landing.url.EscapedPath(), r.stable.name)
-	case r.stable.session.tab == nil:
-		return "logging in fails on " + r.stable.name
-	case stable.succeeded():
-		landing.reference = stable
+	case !r.stable.Session.Result.Shown.Submitted:
+		return fmt.Sprintf("%.120s has no password field on %s", landing.URL.EscapedPath(), r.stable.Name)
+	case r.stable.Session.Tab == nil:
+		return "logging in fails on " + r.stable.Name
+	case stable.Succeeded():
+		landing.Reference = stable
 	}
-	sleepUntil(ctx, r.began.Add(r.warmup)) // the canary gets only a few attempts
+	fetch.SleepUntil(ctx, r.began.Add(r.warmup)) // the canary gets only a few attempts
 	r.compareMore(ctx, landing)
-	if r.mayPass() && r.canary.session.tab != nil {
-		r.compareMore(ctx, r.loggedInPages(r.stable.settings.LoginPaths...)...)
+	if r.mayPass() && r.canary.Session.Tab != nil {
+		r.compareMore(ctx, r.loggedInPages(r.stable.Settings.LoginPaths...)...)
 	}
 	return ""
 }
@@ -134,22 +136,22 @@ var privateReasons = map[string]string{
 }
 
 // withoutContent keeps only the kind of a loss that was seen behind the login, and an error status.
-func withoutContent(found *loss, w *view) *loss {
-	if found == nil || found == notSent {
+func withoutContent(found *rules.Loss, w *fetch.View) *rules.Loss {
+	if found == nil || found == rules.NotSent {
 		return found
 	}
 	what := "fails"
-	if w.err == nil && w.status >= http.StatusBadRequest {
-		what = fmt.Sprintf("fails with status %d", w.status)
+	if w.Err == nil && w.Status >= http.StatusBadRequest {
+		what = fmt.Sprintf("fails with status %d", w.Status)
 	}
-	return &loss{symptom: found.symptom, what: cmp.Or(privateReasons[found.symptom], what)}
+	return &rules.Loss{Symptom: found.Symptom, What: cmp.Or(privateReasons[found.Symptom], what)}
 }
 
 // lacksLoginRequest reports whether the canary's login has a further step, which is not sent.
-func (r *run) lacksLoginRequest(canary *view) bool {
-	stable := r.stable.session.result.shown
-	if stable == nil || canary.shown == nil || canary.status != http.StatusUnauthorized {
+func (r *run) lacksLoginRequest(canary *fetch.View) bool {
+	stable := r.stable.Session.Result.Shown
+	if stable == nil || canary.Shown == nil || canary.Status != http.StatusUnauthorized {
 		return false
 	}
-	return slices.ContainsFunc(canary.shown.withheld, func(f file) bool { return f.Kind == browser.Data && !f.foreign && !stable.withholds(f) })
+	return slices.ContainsFunc(canary.Shown.NotSent, func(f fetch.File) bool { return f.Kind == browser.Data && !f.Foreign && !stable.Withholds(f) })
 }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // moves has the pages that only the canary redirects, by their destination.
@@ -13,14 +15,14 @@ type moves map[string][]*page
 
 // lostToOnePage finds an error page with an ordinary name: many routes newly lead to it. The
 // first of them looked like moved pages, so it reopens those.
-func (r *run) lostToOnePage(t *probe, canary *view) *loss {
+func (r *run) lostToOnePage(t *probe, canary *fetch.View) *rules.Loss {
 	p, symptom := t.page, classify.Redirect.String()
-	arrives := canary.redirectKind() == classify.WithinSite && (canary.succeeded() || canary.redirect != nil)
-	intended := canary.excusedRedirect || r.isAccepted(p, symptom) || p.cause == notAPage
-	if !arrives || intended || !hasMoved(p.reference, canary) {
+	arrives := canary.RedirectKind() == classify.WithinSite && (canary.Succeeded() || canary.Redirect != nil)
+	intended := canary.ExcusedRedirect || r.isAccepted(p, symptom) || p.cause == notAPage
+	if !arrives || intended || !rules.HasMoved(p.Reference, canary) {
 		return nil
 	}
-	key := destinationKey(canary.destination())
+	key := rules.DestinationKey(canary.Destination())
 	earlier := r.moves[key]
 	if !slices.Contains(earlier, p) {
 		r.moves[key] = append(earlier, p)
@@ -33,7 +35,7 @@ func (r *run) lostToOnePage(t *probe, canary *view) *loss {
 			r.reopen(other, t.endpoint)
 		}
 	}
-	return &loss{symptom: symptom, what: canary.describeRedirect() + ", as other routes do"}
+	return &rules.Loss{Symptom: symptom, What: canary.DescribeRedirect() + ", as other routes do"}
 }
 
 // areMany counts the routes once that already lead to one page on stable.
@@ -41,7 +43,7 @@ func areMany(pages []*page) bool {
 	routes := map[string]bool{}
 	for _, p := range pages {
 		if p.cause != notAPage {
-			routes[strings.TrimSuffix(discover.Route(p.reference.destination()), "/")] = true
+			routes[strings.TrimSuffix(discover.Route(p.Reference.Destination()), "/")] = true
 		}
 	}
 	return len(routes) >= classify.ManyRoutes

@@ -9,7 +9,9 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 const (
@@ -29,14 +31,14 @@ type linkResult struct {
 
 // lostLinks finds a wrong prefix or host name: the canary has replaced most of a page's links, or
 // a whole group of them, with dead ones. Fewer dead links are a note.
-func (r *run) lostLinks(ctx context.Context, p *page, canary *view) *loss {
-	stable, symptom := p.reference, classify.NotFound.String()
-	isAlike := r.explorer.on && stable.succeeded() && stable.isRendered() == canary.isRendered()
+func (r *run) lostLinks(ctx context.Context, p *page, canary *fetch.View) *rules.Loss {
+	stable, symptom := p.Reference, classify.NotFound.String()
+	isAlike := r.explorer.Explores && stable.Succeeded() && stable.IsRendered() == canary.IsRendered()
 	if !isAlike || !p.isPublic() || r.isAccepted(p, symptom) {
 		return nil
 	}
 	isSameLink := func(a, b *url.URL) bool { return linkName(stable, a) == linkName(canary, b) }
-	if slices.EqualFunc(stable.allLinks(), canary.allLinks(), isSameLink) {
+	if slices.EqualFunc(stable.AllLinks(), canary.AllLinks(), isSameLink) {
 		return nil
 	}
 	before, after := r.linksOf(ctx, p, stable), r.linksOf(ctx, p, canary)
@@ -49,7 +51,7 @@ func (r *run) lostLinks(ctx context.Context, p *page, canary *view) *loss {
 	dead, mostly := r.deadLinks(ctx, r.canary, p, canary, added)
 	if replaced && mostly && len(dead) > 1 {
 		if _, wereDead := r.deadLinks(ctx, r.stable, p, stable, gone); !wereDead {
-			return &loss{symptom: symptom, what: "has dead links in place of working ones, such as " + dead[0].Link + ", which " + dead[0].Reason}
+			return &rules.Loss{Symptom: symptom, What: "has dead links in place of working ones, such as " + dead[0].Link + ", which " + dead[0].Reason}
 		}
 	}
 	for _, link := range dead {
@@ -73,7 +75,7 @@ func (r *run) collectDeadLinks() {
 		if !p.isMissing || !r.isLinkedBy(p, discover.Canary) || r.isAccepted(p, classify.NotFound.String()) {
 			continue
 		}
-		if link := r.crawl.frontier.Find(p.url); link.IsNew() || p.outcome == removed {
+		if link := r.crawl.frontier.Find(p.URL); link.IsNew() || p.outcome == removed {
 			r.addDeadLink(report.DeadLink{Page: link.Source, Link: r.nameOf(p), Reason: p.absence})
 			if p.outcome == untested {
 				p.outcome, p.cause = deadLink, ""
@@ -85,12 +87,12 @@ func (r *run) collectDeadLinks() {
 		if slices.ContainsFunc(r.pages, func(p *page) bool { return p.outcome == removed && r.nameOf(p) == link.Link }) {
 			which = "a link"
 		}
-		r.note("%s has %s to %s, which %s, on the page %s", r.canary.name, which, link.Link, link.Reason, link.Page)
+		r.note("%s has %s to %s, which %s, on the page %s", r.canary.Name, which, link.Link, link.Reason, link.Page)
 	}
 }
 
 // linksOnlyIn returns the links of a view that another view lacks.
-func linksOnlyIn(w *view, links []*url.URL, other *view, otherLinks []*url.URL) []*url.URL {
+func linksOnlyIn(w *fetch.View, links []*url.URL, other *fetch.View, otherLinks []*url.URL) []*url.URL {
 	shared := map[string]bool{}
 	for _, link := range otherLinks {
 		shared[linkName(other, link)] = true
@@ -98,20 +100,20 @@ func linksOnlyIn(w *view, links []*url.URL, other *view, otherLinks []*url.URL) 
 	return slices.DeleteFunc(slices.Clone(links), func(link *url.URL) bool { return shared[linkName(w, link)] })
 }
 
-func linkName(w *view, link *url.URL) string {
-	if classify.SameHost(w.url, link) && !hasWrongScheme(w, link) {
+func linkName(w *fetch.View, link *url.URL) string {
+	if classify.SameHost(w.URL, link) && !hasWrongScheme(w, link) {
 		return discover.LocalName(link)
 	}
 	return link.String()
 }
 
 // hasWrongScheme reports whether a link names the page's own port with the other protocol.
-func hasWrongScheme(w *view, link *url.URL) bool {
-	return link.Port() != "" && link.Host == w.url.Host && link.Scheme != w.url.Scheme
+func hasWrongScheme(w *fetch.View, link *url.URL) bool {
+	return link.Port() != "" && link.Host == w.URL.Host && link.Scheme != w.URL.Scheme
 }
 
 // deadLinks describes the dead ones in a sample of a view's links.
-func (r *run) deadLinks(ctx context.Context, v *variant, p *page, w *view, links []*url.URL) (dead []report.DeadLink, mostly bool) {
+func (r *run) deadLinks(ctx context.Context, v *fetch.Variant, p *page, w *fetch.View, links []*url.URL) (dead []report.DeadLink, mostly bool) {
 	sample := links[:min(len(links), linkSample)]
 	for _, link := range sample {
 		if problem := r.testLink(ctx, v, p, w, link); problem != "" {
@@ -121,24 +123,24 @@ func (r *run) deadLinks(ctx context.Context, v *variant, p *page, w *view, links
 	return dead, 2*len(dead) > len(sample)
 }
 
-func (r *run) testLink(ctx context.Context, v *variant, p *page, w *view, link *url.URL) (problem string) {
-	if !classify.SameHost(w.url, link) {
-		return onOwnMachine
+func (r *run) testLink(ctx context.Context, v *fetch.Variant, p *page, w *fetch.View, link *url.URL) (problem string) {
+	if !classify.SameHost(w.URL, link) {
+		return fetch.OnOwnMachine
 	}
 	if hasWrongScheme(w, link) {
 		return "has the wrong scheme for its port"
 	}
-	key := linkKey{w.endpoint, link.String()}
+	key := linkKey{w.Endpoint, link.String()}
 	result, known := r.crawl.tested[key]
-	mayHaveRecovered := result.problem != "" && time.Since(result.at) >= retryPause
+	mayHaveRecovered := result.problem != "" && time.Since(result.at) >= fetch.RetryPause
 	if known && !mayHaveRecovered {
 		return result.problem
 	}
 	linked := r.linkedPage(ctx, p, link)
-	got := v.get(ctx, w.endpoint, v.locate(linked.url), linked.pageTarget, 1)
-	isDead := slices.Contains([]classify.Symptom{classify.NotFound, classify.Failure, classify.RedirectLoop}, got.symptom)
-	if isDead && !got.throttled() {
-		problem = got.describe()
+	got := v.Get(ctx, w.Endpoint, v.Locate(linked.URL), linked.Target, 1)
+	isDead := slices.Contains([]classify.Symptom{classify.NotFound, classify.Failure, classify.RedirectLoop}, got.Symptom)
+	if isDead && !got.Throttled() {
+		problem = got.Describe()
 	}
 	r.crawl.tested[key] = linkResult{problem, time.Now()}
 	return problem

@@ -4,53 +4,55 @@ import (
 	"context"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // match closes a probe whose latest attempt had no loss.
-func (r *run) match(ctx context.Context, t *probe, canary *view) {
+func (r *run) match(ctx context.Context, t *probe, canary *fetch.View) {
 	p := t.page
 	r.flaky = r.flaky || t.loss != nil
 	switch {
-	case p.crawled:
+	case p.Crawled:
 		r.settle(ctx, p, canary)
 		r.close(t)
 		return
-	case !p.reference.succeeded():
-		r.skip(t, causeOf(p.reference))
+	case !p.Reference.Succeeded():
+		r.skip(t, causeOf(p.Reference))
 		return
-	case !canary.succeeded() && canary.redirect != nil:
+	case !canary.Succeeded() && canary.Redirect != nil:
 		r.skip(t, notFollowed)
 		return
-	case !canary.succeeded():
+	case !canary.Succeeded():
 		r.skip(t, acceptedChange)
 		return
 	}
 	r.recordWorking(ctx, p, canary)
-	if len(r.accepted) > 0 && !p.wasSplit && firstLoss(p.reference, canary, func(string) bool { return false }) != nil {
+	if len(r.accepted) > 0 && !p.wasSplit && rules.FirstLoss(p.Reference, canary, func(string) bool { return false }) != nil {
 		p.accepted = true
 	}
 	r.close(t)
-	if canary.isRendered() {
+	if canary.IsRendered() {
 		p.approved = canary
 	}
-	if p.isPublic() && !p.loggedIn {
+	if p.isPublic() && !p.LoggedIn {
 		r.noteLimits(p, canary)
 		r.noteRendering(p, canary)
 	}
 }
 
 // noteLimits records what a matching page lacks, or what of it was not tested.
-func (r *run) noteLimits(p *page, canary *view) {
+func (r *run) noteLimits(p *page, canary *fetch.View) {
 	request := r.describeRequest(p, r.canary)
-	if lost := p.reference.outline.lostKeys(canary.outline); lost > 0 {
-		r.note("%s lacks %s of %s", request, report.Plural(lost, "JSON key"), r.stable.name)
+	if lost := p.Reference.Outline.LostKeys(canary.Outline); lost > 0 {
+		r.note("%s lacks %s of %s", request, report.Plural(lost, "JSON key"), r.stable.Name)
 	}
-	if canary.loaded.incomplete || canary.loaded.rateLimited {
+	if canary.Loaded.Incomplete || canary.Loaded.RateLimited {
 		r.note("%s has assets that were not loaded, because of a limit", request)
 	}
-	if broken := canary.loaded.broken; len(broken) > 0 {
-		r.note("the asset %.120s %s; that is accepted, or %s serves none like it either", broken[0].path, broken[0].problem, r.stable.name)
+	if broken := canary.Loaded.Broken; len(broken) > 0 {
+		r.note("the asset %.120s %s; that is accepted, or %s serves none like it either", broken[0].Path, broken[0].Problem, r.stable.Name)
 	}
 }
 
@@ -70,13 +72,13 @@ func (r *run) skip(t *probe, why cause) {
 func (r *run) fail(t *probe, result outcome, why cause) {
 	p := t.page
 	p.outcome, p.cause, p.loss = result, why, t.loss
-	if p.matched && len(r.canary.endpoints) > 1 {
+	if p.matched && len(r.canary.Endpoints) > 1 {
 		p.endpoint = t.endpoint
 	}
 	if result == differs {
 		r.differences++
-	} else if p.crawled {
-		r.note("%s %s, which could not be confirmed", r.describeRequest(p, r.canary), t.loss.what)
+	} else if p.Crawled {
+		r.note("%s %s, which could not be confirmed", r.describeRequest(p, r.canary), t.loss.What)
 	}
 	r.close(t)
 }

@@ -5,6 +5,8 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // An outcome is what the rehearsal concludes about a page.
@@ -48,18 +50,18 @@ const (
 
 // A page is one URL, with what the rehearsal has found out about it.
 type page struct {
-	*pageTarget
+	*fetch.Target
 
 	outcome  outcome
-	cause    cause  // if untested
-	loss     *loss  // if it differs, or is unconfirmed
-	endpoint string // with the loss, if another endpoint works
-	absence  string // how the canary responds, if the page is removed or missing
+	cause    cause       // if untested
+	loss     *rules.Loss // if it differs, or is unconfirmed
+	endpoint string      // with the loss, if another endpoint works
+	absence  string      // how the canary responds, if the page is removed or missing
 
-	matched  bool  // an endpoint of the canary responds like reference, even if with a login page
-	accepted bool  // it matches only because a difference is accepted
-	uneven   bool  // another endpoint does not
-	approved *view // the canary's response, if it matches although its markup may not
+	matched  bool        // an endpoint of the canary responds like reference, even if with a login page
+	accepted bool        // it matches only because a difference is accepted
+	uneven   bool        // another endpoint does not
+	approved *fetch.View // the canary's response, if it matches although its markup may not
 
 	isAdded, isMissing   bool // it is not found on stable, or on the canary
 	failsOnStable        bool
@@ -69,28 +71,28 @@ type page struct {
 }
 
 // hasListedQuery reports whether the user gave the page a query, which may be a key.
-func (p *page) hasListedQuery() bool { return !p.isLinked() && p.url.RawQuery != "" }
+func (p *page) hasListedQuery() bool { return !p.IsLinked() && p.URL.RawQuery != "" }
 
 // isRequired reports whether the user chose the page, as opposed to visitors.
-func (p *page) isRequired() bool { return p.Listed || p.url.Path == "/" }
+func (p *page) isRequired() bool { return p.Listed || p.URL.Path == "/" }
 
 // isPublic reports whether the path may be shown. That of any other page may be confidential.
 func (p *page) isPublic() bool {
-	served := p.reference != nil && p.reference.succeeded()
-	isKnown := p.isRequired() || p.isLinked()
-	return isKnown || served && !p.reference.requiresLogin()
+	served := p.Reference != nil && p.Reference.Succeeded()
+	isKnown := p.isRequired() || p.IsLinked()
+	return isKnown || served && !p.Reference.RequiresLogin()
 }
 
 // exactName is what accepted differences are matched with. It may be confidential.
 func (p *page) exactName() string {
-	return classify.ExactPage(classify.Route(http.MethodGet, discover.WithInnerRoute(p.url).Path), classify.Query(p.url.RawQuery))
+	return classify.ExactPage(classify.Route(http.MethodGet, discover.WithInnerRoute(p.URL).Path), classify.Query(p.URL.RawQuery))
 }
 
 // route is the name under which a difference is accepted.
 func (p *page) route() string {
-	route := classify.Route(http.MethodGet, discover.WithInnerRoute(p.url).Path)
-	if p.isLinked() {
-		return classify.Page(route, classify.Query(p.url.RawQuery))
+	route := classify.Route(http.MethodGet, discover.WithInnerRoute(p.URL).Path)
+	if p.IsLinked() {
+		return classify.Page(route, classify.Query(p.URL.RawQuery))
 	}
 	if p.isPublic() {
 		return route

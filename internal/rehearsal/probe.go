@@ -8,6 +8,8 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 const (
@@ -31,40 +33,40 @@ type probe struct {
 	endpoint   string
 	began, due time.Time
 
-	loss     *loss         // of the latest attempt that saw the page
+	loss     *rules.Loss   // of the latest attempt that saw the page
 	attempts int           // with any loss
 	streak   int           // in a row with the symptom of loss
 	busy     time.Duration // the total latency of those attempts
 	blocked  int           // attempts in a row that did not see the page
 
-	stable        retries
+	stable        fetch.Retries
 	confirmations int
 }
 
 // attempt requests a page from the canary, and from stable only if that is required.
 func (r *run) attempt(ctx context.Context, t *probe) {
 	defer func() { t.due = time.Now().Add(r.pauseAfter(t)) }()
-	if t.loss == nil && !slices.Contains(r.canary.endpoints, t.endpoint) {
-		t.endpoint = r.canary.endpoints[0]
+	if t.loss == nil && !slices.Contains(r.canary.Endpoints, t.endpoint) {
+		t.endpoint = r.canary.Endpoints[0]
 	}
 	if !t.began.IsZero() {
-		r.canary.forgetBrokenAssets(t.endpoint)
+		r.canary.ForgetBrokenAssets(t.endpoint)
 	}
 	r.reportProgress()
 	p := t.page
 	if t.began.IsZero() && r.mayRepeatTemplate(p) {
-		p.inBrowser = false
+		p.InBrowser = false
 	}
 	t.began = cmp.Or(t.began, time.Now())
-	canary := r.canary.viewWithAssets(ctx, t.endpoint, p.pageTarget)
-	isBlocked := canary.unreachable() || canary.rateLimited()
-	crawlsCanaryOnly := p.crawled && !r.options.BothVersions
+	canary := r.canary.ViewWithAssets(ctx, t.endpoint, p.Target)
+	isBlocked := canary.Unreachable() || canary.RateLimited()
+	crawlsCanaryOnly := p.Crawled && !r.options.BothVersions
 	sparesStable := crawlsCanaryOnly && (isBlocked || !r.isSuspect(canary))
 	switch {
-	case p.reference == nil && !sparesStable && !r.askStable(ctx, t, canary):
+	case p.Reference == nil && !sparesStable && !r.askStable(ctx, t, canary):
 	case isBlocked:
 		r.block(t, canary)
-	case p.reference == nil:
+	case p.Reference == nil:
 		r.addLinks(p, canary)
 		r.match(ctx, t, canary)
 	default:
@@ -80,19 +82,19 @@ func (r *run) pauseAfter(t *probe) time.Duration {
 	if r.isUnpaced() && hasStarted && repeatsLoss {
 		return quickPause
 	}
-	return retryPause
+	return fetch.RetryPause
 }
 
 // evaluate advances a probe with a view of the canary, once the page has a reference.
-func (r *run) evaluate(ctx context.Context, t *probe, canary *view) {
-	if !t.page.inBrowser && r.mayRepeatTemplate(t.page) {
+func (r *run) evaluate(ctx context.Context, t *probe, canary *fetch.View) {
+	if !t.page.InBrowser && r.mayRepeatTemplate(t.page) {
 		r.openUnlessUnchanged(ctx, t.page, canary)
 	}
 	found, known := r.compare(ctx, t, canary)
 	r.addLinks(t.page, canary)
 	switch {
 	case ctx.Err() != nil, !known:
-	case found == notSent:
+	case found == rules.NotSent:
 		r.skip(t, withheld)
 	case found != nil && r.explain(ctx, t, found, canary):
 	case found != nil:
@@ -107,60 +109,60 @@ func (r *run) evaluate(ctx context.Context, t *probe, canary *view) {
 }
 
 // limitHidesLoss reports whether an asset may no longer differ only because a variant throttles it.
-func (t *probe) limitHidesLoss(canary *view) bool {
-	onStable := t.page.reference.loaded.throttled && len(canary.loaded.broken) > 0
-	lostAsset := t.loss != nil && t.loss.symptom == comparison.LostAsset
-	return lostAsset && (onStable || canary.loaded.rateLimited)
+func (t *probe) limitHidesLoss(canary *fetch.View) bool {
+	onStable := t.page.Reference.Loaded.Throttled && len(canary.Loaded.Broken) > 0
+	lostAsset := t.loss != nil && t.loss.Symptom == comparison.LostAsset
+	return lostAsset && (onStable || canary.Loaded.RateLimited)
 }
 
-func (t *probe) add(found *loss, canary *view) {
-	if t.loss == nil || t.loss.symptom != found.symptom {
+func (t *probe) add(found *rules.Loss, canary *fetch.View) {
+	if t.loss == nil || t.loss.Symptom != found.Symptom {
 		t.streak = 0
 	}
 	t.loss, t.blocked = found, 0
 	t.attempts++
 	t.streak++
-	t.busy += canary.latency + canary.loaded.latency
+	t.busy += canary.Latency + canary.Loaded.Latency
 }
 
 // compare returns the canary's loss against the page's reference. It loads stable's assets only if
 // they decide that, and the result is unknown while they may be disturbed.
-func (r *run) compare(ctx context.Context, t *probe, canary *view) (found *loss, known bool) {
-	p, stable := t.page, t.page.reference
-	usedLocalAPI := r.explorer.usesLocalAPI()
+func (r *run) compare(ctx context.Context, t *probe, canary *fetch.View) (found *rules.Loss, known bool) {
+	p, stable := t.page, t.page.Reference
+	usedLocalAPI := r.explorer.UsesLocalAPI()
 	rendered := r.renderReference(ctx, t, canary)
-	if r.explorer.usesLocalAPI() != usedLocalAPI { // the canary may now use it too
+	if r.explorer.UsesLocalAPI() != usedLocalAPI { // the canary may now use it too
 		return nil, false
 	}
-	hasNoAssets := canary.succeeded() && len(canary.assets) == 0 && !p.crawled
-	needsAssets := !rendered && (canary.loaded.hasBroken() || hasNoAssets)
+	hasNoAssets := canary.Succeeded() && len(canary.Assets) == 0 && !p.Crawled
+	needsAssets := !rendered && (canary.Loaded.HasBroken() || hasNoAssets)
 	if needsAssets {
-		r.stable.loadAssets(ctx, stable)
+		r.stable.LoadAssets(ctx, stable)
 	}
-	if needsAssets && stable.loaded.unreachable {
+	if needsAssets && stable.Loaded.Unreachable {
 		r.askStable(ctx, t, canary)
 		return nil, false
 	}
 	found = r.anyLoss(ctx, t, canary)
-	if found != nil && !p.crawled && r.moveToBrowser(p, canary) {
+	if found != nil && !p.Crawled && r.moveToBrowser(p, canary) {
 		return nil, false
 	}
 	// A local version that serves its pages will not find a missing file later.
-	mayRecover := stable.loaded.disturbed && (!r.options.Unpaced || stable.loaded.failed)
+	mayRecover := stable.Loaded.Disturbed && (!r.options.Unpaced || stable.Loaded.Failed)
 	return found, found != nil || !needsAssets || !mayRecover
 }
 
 // anyLoss is lossOf with the rules that consider other pages too.
-func (r *run) anyLoss(ctx context.Context, t *probe, canary *view) *loss {
+func (r *run) anyLoss(ctx context.Context, t *probe, canary *fetch.View) *rules.Loss {
 	p := t.page
-	if p.crawled {
+	if p.Crawled {
 		return r.breakage(p, canary)
 	}
 	r.completeCORS(ctx, p, canary)
 	switch {
-	case p.landing && r.lacksLoginRequest(canary):
-		return notSent
-	case p.loggedIn:
+	case p.Landing && r.lacksLoginRequest(canary):
+		return rules.NotSent
+	case p.LoggedIn:
 		return r.lossOf(p, canary)
 	}
 	if found := cmp.Or(r.lostToOnePage(t, canary), r.lossOf(p, canary), r.lostWithinLayout(p, canary)); found != nil {
@@ -170,12 +172,12 @@ func (r *run) anyLoss(ctx context.Context, t *probe, canary *view) *loss {
 }
 
 // lossOf returns the first loss of a view that is not accepted.
-func (r *run) lossOf(p *page, w *view) *loss {
-	if p.crawled {
+func (r *run) lossOf(p *page, w *fetch.View) *rules.Loss {
+	if p.Crawled {
 		return r.breakage(p, w)
 	}
-	found := firstLoss(p.reference, w, func(symptom string) bool { return r.isAccepted(p, symptom) })
-	if p.loggedIn {
+	found := rules.FirstLoss(p.Reference, w, func(symptom string) bool { return r.isAccepted(p, symptom) })
+	if p.LoggedIn {
 		return withoutContent(found, w)
 	}
 	return found
@@ -191,22 +193,22 @@ func (r *run) hasWaited(t *probe, patience time.Duration) bool {
 }
 
 // block handles an attempt that a rate limit or a failed connection kept from seeing the page.
-func (r *run) block(t *probe, canary *view) {
+func (r *run) block(t *probe, canary *fetch.View) {
 	t.blocked++
-	others := slices.DeleteFunc(slices.Clone(r.canary.endpoints), func(e string) bool { return e == t.endpoint })
+	others := slices.DeleteFunc(slices.Clone(r.canary.Endpoints), func(e string) bool { return e == t.endpoint })
 	switch {
 	case t.loss != nil:
 		if t.blocked >= flakyAttempts {
 			r.fail(t, untested, unconfirmed)
 		}
-	case !canary.unreachable():
-		if t.blocked >= briefRetries {
+	case !canary.Unreachable():
+		if t.blocked >= fetch.BriefRetries {
 			r.skip(t, rateLimited)
 		}
 	case len(others) > 0 && r.hasWaited(t, startTime):
 		r.note("the endpoint %s cannot be reached from the host, and was not tested", t.endpoint)
-		r.canary.endpoints = others
+		r.canary.Endpoints = others
 	case r.hasWaited(t, coldStartTime):
-		r.unreachable = canary.err
+		r.unreachable = canary.Err
 	}
 }

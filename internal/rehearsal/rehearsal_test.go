@@ -20,6 +20,7 @@ import (
 
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -115,7 +116,7 @@ func (tr *trial) run(t *testing.T) (reply *pluginv1.EvaluateReply) {
 			}
 			return addresses
 		}
-		transport := NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
+		transport := fetch.NewTransport(func(ctx context.Context, _, address string) (net.Conn, error) {
 			listener, known := listeners[address]
 			if !known {
 				t.Errorf("connected to %s", address)

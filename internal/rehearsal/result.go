@@ -12,7 +12,7 @@ import (
 
 func (r *run) result(ctx context.Context, reply *pluginv1.EvaluateReply) *report.Result {
 	result := &report.Result{
-		Reply: reply, BrowserFailed: r.explorer.err != nil, LoginProblem: r.loginProblem,
+		Reply: reply, BrowserFailed: r.explorer.Err != nil, LoginProblem: r.loginProblem,
 		Working: r.working(), Notes: r.notes, OtherSite: r.otherSite(), BasePath: r.basePath, Protected: r.protectedVariants(),
 		Site: report.Site{Coverage: r.coverage, DeadLinks: r.dead, Changed: r.changes.List()},
 	}
@@ -35,8 +35,8 @@ func (r *run) list(result *report.Result, p *page) {
 	name := r.nameOf(p)
 	switch {
 	case p.outcome == differs:
-		d := report.Difference{Page: name, Symptom: p.loss.symptom, Reason: r.describe(p), Kind: report.Broken}
-		if d.Symptom == classify.NotFound.String() && p.isLinked() && !r.isLinkedBy(p, discover.Canary) {
+		d := report.Difference{Page: name, Symptom: p.loss.Symptom, Reason: r.describe(p), Kind: report.Broken}
+		if d.Symptom == classify.NotFound.String() && p.IsLinked() && !r.isLinkedBy(p, discover.Canary) {
 			d.Kind = report.Removed
 		}
 		result.Differences = append(result.Differences, d)
@@ -48,10 +48,10 @@ func (r *run) list(result *report.Result, p *page) {
 		result.Fixed = append(result.Fixed, name)
 	case p.outcome == works && p.accepted:
 		result.Accepted = append(result.Accepted, name)
-	case r.isUntested(p) && p.isPublic() && !p.crawled:
+	case r.isUntested(p) && p.isPublic() && !p.Crawled:
 		result.NotCompared = append(result.NotCompared, name)
 	}
-	if p.outcome == works && p.crawled {
+	if p.outcome == works && p.Crawled {
 		result.Crawled = append(result.Crawled, name)
 	}
 }

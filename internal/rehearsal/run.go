@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
 
@@ -27,7 +28,7 @@ const (
 
 // A run is one rehearsal. Apart from the crawl's requests, it compares one page at a time.
 type run struct {
-	stable, canary *variant
+	stable, canary *fetch.Variant
 	site           *url.URL // its first page
 	pages          []*page
 	accepted       []string
@@ -37,7 +38,7 @@ type run struct {
 	// No page is begun after beginUntil, or after reportUntil if one differs.
 	beginUntil, reportUntil time.Time
 
-	explorer         *explorer
+	explorer         *fetch.Explorer
 	crawl            crawl
 	sameText         map[uint32]map[*page]uint32 // the texts on stable of the pages with one text on the canary
 	baseline         baseline
@@ -73,18 +74,18 @@ func (r *run) pagesWhere(matches func(*page) bool) []*page {
 
 func isDifferent(p *page) bool { return p.outcome == differs }
 
-func isUnconfirmed(p *page) bool { return p.cause == unconfirmed && !p.crawled }
+func isUnconfirmed(p *page) bool { return p.cause == unconfirmed && !p.Crawled }
 
 func (r *run) hasDifference() bool { return r.differences > 0 }
 
 // firstPage requires that some page is not excluded.
 func (r *run) firstPage() *page {
-	return r.pages[slices.IndexFunc(r.pages, func(p *page) bool { return p.first })]
+	return r.pages[slices.IndexFunc(r.pages, func(p *page) bool { return p.First })]
 }
 
 // isUnpaced reports whether requests need no pauses at the moment.
 func (r *run) isUnpaced() bool {
-	return r.options.Unpaced && !r.stable.pacer.isThrottled() && !r.canary.pacer.isThrottled()
+	return r.options.Unpaced && !r.stable.Pacer.IsThrottled() && !r.canary.Pacer.IsThrottled()
 }
 
 // mayPass reports whether nothing so far prevents a pass.
@@ -95,11 +96,11 @@ func (r *run) mayPass() bool {
 // comparePages gives every page its outcome. The first sweep requests each page from one endpoint
 // of the canary, and each further sweep from the next.
 func (r *run) comparePages(ctx context.Context) {
-	endpoints := slices.Clone(r.canary.endpoints)
+	endpoints := slices.Clone(r.canary.Endpoints)
 	for shift := range endpoints {
 		var probes []*probe
 		for i, p := range r.pages {
-			onEveryEndpoint := p.matched && !p.loggedIn && i < pagesPerEndpoint
+			onEveryEndpoint := p.matched && !p.LoggedIn && i < pagesPerEndpoint
 			if shift == 0 || onEveryEndpoint {
 				probes = append(probes, &probe{page: p, endpoint: endpoints[(i+shift)%len(endpoints)]})
 			}
@@ -148,7 +149,7 @@ func (r *run) sweep(ctx context.Context, waiting []*probe) (left int) {
 			break
 		}
 		if !more {
-			sleepUntil(ctx, slices.MinFunc(r.open, func(a, b *probe) int { return a.due.Compare(b.due) }).due)
+			fetch.SleepUntil(ctx, slices.MinFunc(r.open, func(a, b *probe) int { return a.due.Compare(b.due) }).due)
 		}
 	}
 	r.closeProbes(waiting)
@@ -158,7 +159,7 @@ func (r *run) sweep(ctx context.Context, waiting []*probe) (left int) {
 // mayLeaveOpen reports whether the open probes can wait for a later sweep. Local versions are
 // crawled meanwhile, so that every broken page is shown early.
 func (r *run) mayLeaveOpen() bool {
-	isUrgent := func(t *probe) bool { return !t.page.isLinked() || t.loss == nil }
+	isUrgent := func(t *probe) bool { return !t.page.IsLinked() || t.loss == nil }
 	hasRoom := len(r.open) < maxOpen/2 && !r.isFinishing
 	return r.options.Unpaced && hasRoom && !slices.ContainsFunc(r.open, isUrgent)
 }
@@ -178,7 +179,7 @@ func (r *run) retry(ctx context.Context) {
 	turn := time.Now()
 	for _, t := range slices.Clone(r.open) {
 		// Once a page differs, the browser's time goes to the probes that are not yet certain.
-		if t.page.inBrowser && t.streak >= minAttempts && r.hasDifference() {
+		if t.page.InBrowser && t.streak >= minAttempts && r.hasDifference() {
 			r.fail(t, differs, "")
 			continue
 		}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // One request per page misses a canary that fails now and then, or is slow. So the pages are
@@ -53,31 +55,31 @@ type series struct {
 
 // A failure is a response with any loss.
 type failure struct {
-	*loss
+	*rules.Loss
 	page     *page
 	endpoint string
 	status   int
 }
 
 // findTrend returns a loss of the whole service that remains after the canary has had time to start.
-func (r *run) findTrend(ctx context.Context) *loss {
+func (r *run) findTrend(ctx context.Context) *rules.Loss {
 	pages := r.pagesWhere(func(p *page) bool { return p.matched && !p.uneven && r.mayRepeat(p) })
 	if len(pages) == 0 {
 		return nil
 	}
 	pages = cheapest(pages)
 	alone := series{byPage: map[*page][]time.Duration{}}
-	for ctx.Err() == nil && !alone.suffices(r.canary.pacer.isThrottled()) {
+	for ctx.Err() == nil && !alone.suffices(r.canary.Pacer.IsThrottled()) {
 		r.extend(ctx, &alone, r.canary, r.nextPage(pages, alone.requests))
 	}
-	r.stable.pacer.interval = pairInterval
+	r.stable.Pacer.Interval = pairInterval
 	switch failed := len(alone.failures); {
 	case failed >= minFailures, alone.limited && failed >= minAttempts:
 		if trend := r.compareFailures(ctx, pages); trend != nil {
 			return trend
 		}
 	case failed > 0:
-		r.note("%s %s, too few to compare", r.canary.name, r.describeFailures(alone))
+		r.note("%s %s, too few to compare", r.canary.Name, r.describeFailures(alone))
 	case alone.limited:
 		r.note("a rate limit ended the repeated requests after %d", alone.requests)
 	}
@@ -86,11 +88,11 @@ func (r *run) findTrend(ctx context.Context) *loss {
 	}
 	// The median of all pages hides one slow route of an API.
 	for _, p := range pages {
-		if !p.loggedIn {
+		if !p.LoggedIn {
 			continue
 		}
 		if trend := r.compareLatency(ctx, []*page{p}, alone.byPage[p]); trend != nil {
-			trend.what += " for GET " + r.nameOf(p)
+			trend.What += " for GET " + r.nameOf(p)
 			return trend
 		}
 	}
@@ -99,19 +101,19 @@ func (r *run) findTrend(ctx context.Context) *loss {
 
 // mayRepeat allows only pages that the user listed or visitors use, because a link may have an effect.
 func (r *run) mayRepeat(p *page) bool {
-	return !p.isLinked() && !r.stable.usesForm(p.pageTarget) && p.reference != nil
+	return !p.IsLinked() && !r.stable.UsesForm(p.Target) && p.Reference != nil
 }
 
 // cheapest leaves out the pages that would use up the time of a series, and load the application.
 func cheapest(pages []*page) []*page {
-	fastest := slices.MinFunc(pages, func(a, b *page) int { return cmp.Compare(a.reference.latency, b.reference.latency) })
-	limit := max(2*fastest.reference.latency, seriesTime/seriesRequests)
-	return slices.DeleteFunc(pages, func(p *page) bool { return p.reference.latency > limit })
+	fastest := slices.MinFunc(pages, func(a, b *page) int { return cmp.Compare(a.Reference.Latency, b.Reference.Latency) })
+	limit := max(2*fastest.Reference.Latency, seriesTime/seriesRequests)
+	return slices.DeleteFunc(pages, func(p *page) bool { return p.Reference.Latency > limit })
 }
 
 // nextPage moves on once every endpoint of the canary has had a page.
 func (r *run) nextPage(pages []*page, requests int) *page {
-	return pages[requests/len(r.canary.endpoints)%len(pages)]
+	return pages[requests/len(r.canary.Endpoints)%len(pages)]
 }
 
 // suffices reports whether the canary's own series can end. Failures extend its time.
@@ -126,23 +128,23 @@ func (s *series) suffices(throttled bool) bool {
 }
 
 // extend requests a page from a variant's next endpoint, and reports whether it saw the page.
-func (r *run) extend(ctx context.Context, s *series, v *variant, p *page) bool {
-	w := v.view(ctx, v.endpoints[s.requests%len(v.endpoints)], p.pageTarget)
+func (r *run) extend(ctx context.Context, s *series, v *fetch.Variant, p *page) bool {
+	w := v.View(ctx, v.Endpoints[s.requests%len(v.Endpoints)], p.Target)
 	s.requests++
-	s.busy += w.latency
+	s.busy += w.Latency
 	switch found := r.lossOf(p, w); {
-	case w.unreachable():
-		r.note("the endpoint %s could not be reached for some repeated requests", w.endpoint)
+	case w.Unreachable():
+		r.note("the endpoint %s could not be reached for some repeated requests", w.Endpoint)
 		return false
-	case w.status == http.StatusTooManyRequests:
+	case w.Status == http.StatusTooManyRequests:
 		s.limited = true
 		return false
 	case found != nil && !p.isApproved(w):
-		s.failures = append(s.failures, failure{found, p, w.endpoint, w.status})
-	case w.succeeded():
-		s.latencies = append(s.latencies, w.latency)
+		s.failures = append(s.failures, failure{found, p, w.Endpoint, w.Status})
+	case w.Succeeded():
+		s.latencies = append(s.latencies, w.Latency)
 		if s.byPage != nil {
-			s.byPage[p] = append(s.byPage[p], w.latency)
+			s.byPage[p] = append(s.byPage[p], w.Latency)
 		}
 	}
 	return true
@@ -174,7 +176,7 @@ func (r *run) pairs(ctx context.Context, pages []*page, done func(stable, canary
 // failuresLike counts the failures whose symptom another series has too.
 func (s *series) failuresLike(other series) (n int) {
 	for _, f := range s.failures {
-		if slices.ContainsFunc(other.failures, func(o failure) bool { return o.symptom == f.symptom }) {
+		if slices.ContainsFunc(other.failures, func(o failure) bool { return o.Symptom == f.Symptom }) {
 			n++
 		}
 	}
@@ -203,8 +205,8 @@ func failuresAreDecided(stable, canary series) bool {
 	return recovered || bothFail || failsClearlyMore(stable, canary)
 }
 
-func (r *run) compareFailures(ctx context.Context, pages []*page) *loss {
-	sleepUntil(ctx, r.began.Add(max(coldStartTime, r.warmup)))
+func (r *run) compareFailures(ctx context.Context, pages []*page) *rules.Loss {
+	fetch.SleepUntil(ctx, r.began.Add(max(coldStartTime, r.warmup)))
 	stable, canary := r.pairs(ctx, pages, failuresAreDecided)
 	failed, alike := len(canary.failures), stable.failuresLike(canary)
 	failsMore := failsClearlyMore(stable, canary) || failed >= minFailures+failureRatio*(alike+1)
@@ -213,9 +215,9 @@ func (r *run) compareFailures(ctx context.Context, pages []*page) *loss {
 	case canary.onlyReturns(http.StatusForbidden), sharedQuota:
 		r.note("a quota ended the repeated requests")
 	case failsMore:
-		return &loss{symptom: canary.typicalFailure().symptom, what: r.describeFailures(canary), stable: fmt.Sprintf("fails %d", alike)}
+		return &rules.Loss{Symptom: canary.typicalFailure().Symptom, What: r.describeFailures(canary), Stable: fmt.Sprintf("fails %d", alike)}
 	case failed > 0:
-		r.note("%s %s, and %s fails %d", r.canary.name, r.describeFailures(canary), r.stable.name, alike)
+		r.note("%s %s, and %s fails %d", r.canary.Name, r.describeFailures(canary), r.stable.Name, alike)
 	}
 	return nil
 }
@@ -224,38 +226,38 @@ func (r *run) compareFailures(ctx context.Context, pages []*page) *loss {
 func (s *series) typicalFailure() failure {
 	counts := map[string]int{}
 	for _, f := range s.failures {
-		counts[f.symptom]++
+		counts[f.Symptom]++
 	}
-	return slices.MaxFunc(s.failures, func(a, b failure) int { return cmp.Compare(counts[a.symptom], counts[b.symptom]) })
+	return slices.MaxFunc(s.failures, func(a, b failure) int { return cmp.Compare(counts[a.Symptom], counts[b.Symptom]) })
 }
 
 func (r *run) describeFailures(canary series) string {
 	typical := canary.typicalFailure()
-	example := fmt.Sprintf("GET %s %s", r.nameOf(typical.page), typical.what)
+	example := fmt.Sprintf("GET %s %s", r.nameOf(typical.page), typical.What)
 	elsewhere := slices.ContainsFunc(canary.failures, func(f failure) bool { return f.endpoint != typical.endpoint })
-	if len(r.canary.endpoints) > 1 && !elsewhere {
+	if len(r.canary.Endpoints) > 1 && !elsewhere {
 		example += "; the endpoint is " + typical.endpoint
 	}
 	return fmt.Sprintf("fails %d of %d requests (%s)", len(canary.failures), canary.requests, example)
 }
 
 // compareLatency measures stable again only if the canary seems slower than its first responses.
-func (r *run) compareLatency(ctx context.Context, pages []*page, latencies []time.Duration) *loss {
+func (r *run) compareLatency(ctx context.Context, pages []*page, latencies []time.Duration) *rules.Loss {
 	if len(latencies) < minRequests || classify.Covers(r.accepted, classify.Slow.String()) {
 		return nil
 	}
 	var first []time.Duration
 	for _, p := range pages {
-		first = append(first, p.reference.latency)
+		first = append(first, p.Reference.Latency)
 	}
 	if median(latencies)-median(first) < minSlowdown/2 || r.slowdown(ctx, pages) == nil {
 		return nil
 	}
-	sleepUntil(ctx, r.began.Add(max(slowStartTime, r.warmup)))
+	fetch.SleepUntil(ctx, r.began.Add(max(slowStartTime, r.warmup)))
 	return r.slowdown(ctx, pages)
 }
 
-func (r *run) slowdown(ctx context.Context, pages []*page) *loss {
+func (r *run) slowdown(ctx context.Context, pages []*page) *rules.Loss {
 	stable, canary := r.pairs(ctx, pages, func(stable, canary series) bool {
 		measured := min(len(stable.latencies), len(canary.latencies))
 		return measured >= latencyPairs || measured >= minRequests && canary.busy > seriesTime
@@ -268,7 +270,7 @@ func (r *run) slowdown(ctx context.Context, pages []*page) *loss {
 	if !classify.IsSlow(after, before) || after-before < minSlowdown {
 		return nil
 	}
-	return &loss{symptom: classify.Slow.String(), what: fmt.Sprintf("takes a median of %s", after), stable: fmt.Sprintf("takes %s", before)}
+	return &rules.Loss{Symptom: classify.Slow.String(), What: fmt.Sprintf("takes a median of %s", after), Stable: fmt.Sprintf("takes %s", before)}
 }
 
 func median(values []time.Duration) time.Duration {

@@ -9,52 +9,54 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
 // recordWorking records a page that the canary serves without a loss: whether its content was
 // really seen, and how that has changed.
-func (r *run) recordWorking(ctx context.Context, p *page, canary *view) {
-	stable := p.reference
-	isRepeat := p.matched && !p.crawled // on another endpoint
+func (r *run) recordWorking(ctx context.Context, p *page, canary *fetch.View) {
+	stable := p.Reference
+	isRepeat := p.matched && !p.Crawled // on another endpoint
 	p.matched, p.outcome = true, works
 	if p.cause = r.unseenCause(p, canary); p.cause != "" {
 		p.outcome = untested
 	}
-	if !r.explorer.on || isRepeat {
+	if !r.explorer.Explores || isRepeat {
 		return
 	}
-	p.isAdded = stable != nil && stable.symptom == classify.NotFound
-	if p.first {
+	p.isAdded = stable != nil && stable.Symptom == classify.NotFound
+	if p.First {
 		r.basePath = basePathOf(canary)
 	}
-	if !p.loggedIn {
+	if !p.LoggedIn {
 		r.rememberServed(p, canary)
 	}
-	if stable != nil && stable.succeeded() && !stable.isCopy {
+	if stable != nil && stable.Succeeded() && !stable.IsCopy {
 		r.recordChange(ctx, p, canary)
 	}
-	if p.crawled && canary.isRendered() && r.unknownException(canary) != "" {
+	if p.Crawled && canary.IsRendered() && r.unknownException(canary) != "" {
 		r.noteOnce(p, "throws "+r.unknownException(canary))
 	}
 }
 
 // unseenCause returns why a response without a loss does not show that the page works, or "".
-func (r *run) unseenCause(p *page, canary *view) cause {
-	requiresLogin := canary.requiresLogin() && p.crawled || p.reference != nil && p.reference.requiresLogin()
+func (r *run) unseenCause(p *page, canary *fetch.View) cause {
+	requiresLogin := canary.RequiresLogin() && p.Crawled || p.Reference != nil && p.Reference.RequiresLogin()
 	switch {
 	case requiresLogin:
 		return loginRequired
-	case !r.explorer.on:
+	case !r.explorer.Explores:
 		return ""
-	case canary.isRendered() && canary.shown.lacks != "":
+	case canary.IsRendered() && canary.Shown.Lacks != "":
 		if r.mayQuote(p) {
-			r.noteOnce(p, "requires "+canary.shown.lacks+", which is not sent")
+			r.noteOnce(p, "requires "+canary.Shown.Lacks+", which is not sent")
 		}
 		return withheld
-	case canary.isEmpty():
+	case canary.IsEmpty():
 		return emptyPage
-	case canary.isRendered(), !canary.isShell() && !discover.HasInnerRoute(p.url):
+	case canary.IsRendered(), !canary.IsShell() && !discover.HasInnerRoute(p.URL):
 		return ""
 	case r.explorer.Browser == nil:
 		return noBrowser
@@ -62,83 +64,83 @@ func (r *run) unseenCause(p *page, canary *view) cause {
 	return notOpened
 }
 
-func (r *run) rememberServed(p *page, canary *view) {
-	for _, kind := range []string{"", discover.Kind(p.url)} {
+func (r *run) rememberServed(p *page, canary *fetch.View) {
+	for _, kind := range []string{"", discover.Kind(p.URL)} {
 		r.crawl.served[kind] = cmp.Or(r.crawl.served[kind], p)
 	}
-	for _, a := range canary.brokenFiles() {
-		r.crawl.toleratedScripts[discover.TopDirectory(a.path)] = true
+	for _, a := range canary.BrokenFiles() {
+		r.crawl.toleratedScripts[discover.TopDirectory(a.Path)] = true
 	}
-	if r.explorer.Browser != nil && canary.isHTML() {
+	if r.explorer.Browser != nil && canary.IsHTML() {
 		r.rememberTemplate(p, canary)
 	}
 }
 
 // isFix reports whether the canary serves a page for which stable's application reports an error.
 // A rollout does not count that as a comparison, so that the fix is still judged by its traffic.
-func (r *run) isFix(stable, canary *view) bool {
-	return r.options.BothVersions && stable.status == http.StatusInternalServerError && canary.succeeded()
+func (r *run) isFix(stable, canary *fetch.View) bool {
+	return r.options.BothVersions && stable.Status == http.StatusInternalServerError && canary.Succeeded()
 }
 
 // mayQuote excludes the pages whose content may be confidential. A listed query may be a key.
-func (r *run) mayQuote(p *page) bool { return p.isPublic() && !p.loggedIn && !p.hasListedQuery() }
+func (r *run) mayQuote(p *page) bool { return p.isPublic() && !p.LoggedIn && !p.hasListedQuery() }
 
 // recordChange notes a page that has lost much of its text. For a report, it also records the lines.
-func (r *run) recordChange(ctx context.Context, p *page, canary *view) {
-	stable := p.reference
-	rendered := stable.isRendered() && canary.isRendered()
-	before, after := stable.text, canary.text
+func (r *run) recordChange(ctx context.Context, p *page, canary *fetch.View) {
+	stable := p.Reference
+	rendered := stable.IsRendered() && canary.IsRendered()
+	before, after := stable.Text, canary.Text
 	if rendered {
-		before, after = stable.shown.text, canary.shown.text
+		before, after = stable.Shown.VisibleText, canary.Shown.VisibleText
 	}
 	remark := ""
 	switch {
-	case hasMoved(stable, canary) && r.mayQuote(p):
-		remark = canary.describeRedirect()
+	case rules.HasMoved(stable, canary) && r.mayQuote(p):
+		remark = canary.DescribeRedirect()
 	case p.wasSplit:
 		remark = "has moved most of its text to pages that it links to"
-	case 2*after.length < before.length && before.length >= minText && !canary.isShell():
-		remark = fmt.Sprintf("shows %d bytes of text in place of %d", after.length, before.length)
-		if !p.crawled {
+	case 2*after.Length < before.Length && before.Length >= fetch.MinText && !canary.IsShell():
+		remark = fmt.Sprintf("shows %d bytes of text in place of %d", after.Length, before.Length)
+		if !p.Crawled {
 			r.note("%s %s", r.describeRequest(p, r.canary), remark)
 		}
 	}
 	if !r.options.BothVersions {
 		return
 	}
-	if p.crawled && remark == "" {
-		if found := firstLoss(stable, canary, func(string) bool { return false }); found != nil {
-			remark = found.what
+	if p.Crawled && remark == "" {
+		if found := rules.FirstLoss(stable, canary, func(string) bool { return false }); found != nil {
+			remark = found.What
 		}
 	}
 	var lines report.Pair
-	if r.mayQuote(p) && !hasMoved(stable, canary) {
+	if r.mayQuote(p) && !rules.HasMoved(stable, canary) {
 		lines = report.Pair{Stable: r.linesOf(stable, rendered), Canary: r.linesOf(canary, rendered)}
 	}
-	lines.Partial = stable.isPartial() || canary.isPartial()
+	lines.Partial = stable.IsPartial() || canary.IsPartial()
 	p.hasChanged = r.changes.Compare(r.nameOf(p), remark, lines, func() report.Pair {
 		return report.Pair{Stable: r.reload(ctx, r.stable, p, stable, rendered), Canary: r.reload(ctx, r.canary, p, canary, rendered)}
 	})
-	stable.lines = nil
+	stable.Lines = nil
 }
 
 // reload returns the lines of a second request, or those of the first if that fails.
-func (r *run) reload(ctx context.Context, v *variant, p *page, first *view, rendered bool) []string {
-	second := v.view(ctx, first.endpoint, p.pageTarget)
+func (r *run) reload(ctx context.Context, v *fetch.Variant, p *page, first *fetch.View, rendered bool) []string {
+	second := v.View(ctx, first.Endpoint, p.Target)
 	if rendered {
-		v.render(ctx, p.pageTarget, second, first.shown.text.length/2)
+		v.Render(ctx, p.Target, second, first.Shown.VisibleText.Length/2)
 	}
-	if !second.isHTML() || rendered && !second.isRendered() {
+	if !second.IsHTML() || rendered && !second.IsRendered() {
 		second = first
 	}
 	return r.linesOf(second, rendered)
 }
 
 // linesOf gives both versions the same host name, and removes the credentials that a page repeats.
-func (r *run) linesOf(w *view, rendered bool) (lines []string) {
-	all := w.lines
+func (r *run) linesOf(w *fetch.View, rendered bool) (lines []string) {
+	all := w.Lines
 	if rendered {
-		all = w.shown.lines
+		all = w.Shown.Lines
 	}
 	for _, line := range all {
 		if other := r.options.CanarySite; other != nil {

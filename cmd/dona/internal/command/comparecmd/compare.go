@@ -22,6 +22,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/rehearsal/settings"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -119,7 +120,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	}
 	if env.Browser != nil {
 		defer env.Browser.Close()
-		env.Public = rehearsal.NewPublicTransport()
+		env.Public = fetch.NewPublicTransport()
 	}
 	found, err := rehearse(ctx, a, env, in)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -38,7 +38,7 @@ func (o *options) parseVersions(oldURL, newURL string) (*versions, error) {
 	if err := cmp.Or(oldErr, newErr); err != nil {
 		return nil, err
 	}
-	v := &versions{before: before, after: after, first: before.url, transport: rehearsal.NewTransport((&net.Dialer{}).DialContext)}
+	v := &versions{before: before, after: after, first: before.url, transport: fetch.NewTransport((&net.Dialer{}).DialContext)}
 	switch {
 	case before.files != nil: // a directory takes the other version's name
 		v.first = after.url

@@ -1,0 +1,116 @@
+package fetch
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// A Response is the result of a request and its redirects.
+type Response struct {
+	Endpoint  string
+	Requested *url.URL
+	URL       *url.URL // that gave the status
+	Redirect  *url.URL // a target that was not followed
+	requests  int
+	Latency   time.Duration
+
+	Err     error
+	Status  int
+	Symptom classify.Symptom
+	// Excused and ExcusedRedirect report whether success_statuses has the last status, or that of a redirect.
+	Excused, ExcusedRedirect bool
+
+	header    http.Header
+	MediaType string
+	Body      []byte
+	Truncated bool
+}
+
+// Succeeded reports whether the response has content to compare.
+func (r *Response) Succeeded() bool { return r.Symptom == classify.None && r.Status/100 == 2 }
+
+// Unreachable reports whether no connection could be made.
+func (r *Response) Unreachable() bool { return errors.As(r.Err, &dialError{}) }
+
+// SpeaksOtherProtocol reports whether the server replied with something else than HTTP/1, such as gRPC.
+func (r *Response) SpeaksOtherProtocol() bool {
+	return r.Err != nil && strings.Contains(r.Err.Error(), "malformed HTTP") // net/http has no value for it
+}
+
+// HasSameContent reports whether two responses have succeeded with the same body at the same path.
+func (r *Response) HasSameContent(other *Response) bool {
+	isSamePage := r.URL.RequestURI() == other.URL.RequestURI() && r.MediaType == other.MediaType
+	hasSameRules := slices.Equal(r.header["X-Robots-Tag"], other.header["X-Robots-Tag"])
+	isAlike := isSamePage && hasSameRules && bytes.Equal(r.Body, other.Body)
+	return r.Succeeded() && other.Succeeded() && isAlike
+}
+
+// RateLimited reports whether the rehearsal's own requests kept it from seeing the page.
+func (r *Response) RateLimited() bool {
+	return r.Status == http.StatusTooManyRequests && r.Symptom != classify.Failure
+}
+
+// Throttled includes status 503, which a rate limiter such as nginx's also returns.
+func (r *Response) Throttled() bool {
+	return r.Status == http.StatusTooManyRequests || r.Status == http.StatusServiceUnavailable
+}
+
+// Transient reports whether a disturbance could have caused the response.
+func (r *Response) Transient() bool { return r.Symptom == classify.Failure || r.Throttled() }
+
+// MayBeBan reports whether a server could respond like this to a client that has exceeded a quota.
+func (r *Response) MayBeBan() bool {
+	return r.Status == http.StatusForbidden || r.Status == http.StatusTooManyRequests
+}
+
+// Destination is the last URL that a browser is known to reach.
+func (r *Response) Destination() *url.URL { return cmp.Or(r.Redirect, r.URL) }
+
+// RedirectKind classifies all redirects together. Without any, it is WithinSite.
+func (r *Response) RedirectKind() donav1.RedirectKind {
+	return classify.KindOfRedirect(r.Requested, r.Destination(), false) // following them finds loops
+}
+
+// RequiresLogin reports whether the request was denied, or redirected to a login page.
+func (r *Response) RequiresLogin() bool {
+	leadsToLogin := classify.IsEntryPage(r.Destination()) && !classify.IsEntryPage(r.Requested)
+	return leadsToLogin || r.Symptom == classify.Denied
+}
+
+// Describe continues "GET / on v2" for a response without content.
+func (r *Response) Describe() string {
+	switch {
+	case r.Unreachable():
+		return "cannot be reached from the host: " + r.Err.Error()
+	case errors.Is(r.Err, context.DeadlineExceeded):
+		return fmt.Sprintf("does not finish within %s", RequestTimeout)
+	case r.Err != nil:
+		return "gives no valid response"
+	case r.Symptom == classify.RedirectLoop:
+		return "redirects in a loop"
+	case r.Redirect != nil:
+		return r.DescribeRedirect()
+	}
+	return fmt.Sprintf("returns %d", r.Status)
+}
+
+// DescribeRedirect is Describe for the destination of a redirect.
+func (r *Response) DescribeRedirect() string {
+	to := r.Destination()
+	if classify.LeavesSite(r.Requested, to) {
+		return fmt.Sprintf("redirects to %.100s", to.Scheme+"://"+to.Host)
+	}
+	return "redirects to " + discover.Route(to)
+}

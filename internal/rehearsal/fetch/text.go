@@ -1,0 +1,90 @@
+package fetch
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/classify"
+)
+
+const (
+	// MinText is the shortest text, in bytes, whose shrinking to anything but nothing counts.
+	MinText  = 80
+	maxLines = 2000
+	// maxQuoted is how many lines of a page are searched for changes.
+	maxQuoted = 10_000
+)
+
+// A Text describes what a visitor can read on a page, without keeping it.
+type Text struct {
+	Length int
+	Hash   uint32
+	last   uint32         // the hash of the last line
+	Lines  map[uint32]int // lengths by hash
+}
+
+func textOf(visible string) Text {
+	t := Text{Lines: map[uint32]int{}}
+	for line := range strings.Lines(visible) {
+		line = strings.Join(strings.Fields(line), " ")
+		hash := classify.Hash(line)
+		t.Length += len(line)
+		t.Hash += hash
+		t.last = cmp.Or(hash, t.last)
+		if len(t.Lines) < maxLines {
+			t.Lines[hash] += len(line)
+		}
+	}
+	return t
+}
+
+// IsIn reports whether another text has every line of this one.
+func (t Text) IsIn(other Text) bool {
+	for hash, length := range t.Lines {
+		if length > 0 && other.Lines[hash] == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// IsMostlyIn reports whether another text still has at least half of this one.
+func (t Text) IsMostlyIn(other Text) bool {
+	balance := 0
+	for hash, length := range t.Lines {
+		if other.Lines[hash] > 0 {
+			balance += length
+		} else {
+			balance -= length
+		}
+	}
+	return balance >= 0
+}
+
+// EndsLike reports whether a text has the last line of another.
+func (t Text) EndsLike(other Text) bool {
+	hasEveryCopy := t.Lines[other.last] >= max(other.Lines[other.last], 1)
+	return hasEveryCopy || other.last != 0 && t.last == other.last
+}
+
+// Without returns the lines that another text lacks.
+func (t Text) Without(other Text) Text {
+	rest := Text{Lines: map[uint32]int{}}
+	for hash, length := range t.Lines {
+		if other.Lines[hash] == 0 {
+			rest.Lines[hash] = length
+			rest.Length += length
+		}
+	}
+	return rest
+}
+
+// linesOf returns the lines of a text that are not blank, with single spaces.
+func linesOf(visible string) (lines []string) {
+	for line := range strings.Lines(visible) {
+		if words := strings.Fields(line); len(words) > 0 && len(lines) < maxQuoted {
+			lines = append(lines, strings.Join(words, " "))
+		}
+	}
+	return lines
+}

@@ -1,0 +1,69 @@
+package rules
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+)
+
+// HasMoved reports whether the canary leads a visitor to another page than stable does.
+func HasMoved(stable, canary *fetch.View) bool {
+	// The first page may send each visitor to a URL with a new ID.
+	redirectsToo := DestinationKey(stable.Destination()) != DestinationKey(stable.Requested)
+	if redirectsToo && discover.DifferOnlyInIDs(stable.Destination(), canary.Destination()) {
+		return false
+	}
+	to := DestinationKey(canary.Destination())
+	return to != DestinationKey(canary.Requested) && to != DestinationKey(stable.Destination())
+}
+
+// DestinationKey ignores a final slash, and parameters that are a return address.
+func DestinationKey(u *url.URL) string {
+	query := u.Query()
+	for key, values := range query {
+		if strings.HasPrefix(values[0], "/") || strings.Contains(values[0], "://") {
+			query.Del(key)
+		}
+	}
+	return strings.TrimSuffix(u.Path, "/") + "?" + query.Encode()
+}
+
+func lostToEntryPage(stable, canary *fetch.View) *Loss {
+	isNew := classify.IsEntryPage(canary.URL) && !classify.IsEntryPage(stable.URL)
+	if stable.Explored { // an installer may also replace a login page
+		isNew = isNew || classify.IsInstaller(canary.URL) && !classify.IsInstaller(stable.URL)
+	}
+	if canary.ExcusedRedirect || !isNew || movedToOrdinaryPage(stable, canary) {
+		return nil
+	}
+	return &Loss{Symptom: classify.Redirect.String(), What: canary.DescribeRedirect()}
+}
+
+// movedToOrdinaryPage tells a page such as /docs/installation from an installer or a login page by its
+// content: it asks for no input, has no return address, and keeps the old page's text or navigation.
+func movedToOrdinaryPage(stable, canary *fetch.View) bool {
+	isInnerPage := stable.Requested.Path != "/" && !classify.IsEntryPage(stable.URL) && HasMoved(stable, canary)
+	showsPassword := canary.IsRendered() && canary.Shown.Password
+	asksForInput := canary.Inputs > stable.Inputs || canary.URL.RawQuery != "" || showsPassword
+	hasText := canary.Text.Length > 0 && !canary.IsShell() && ShrunkText(stable.Text, canary.Text) == nil
+	if !isInnerPage || asksForInput || !hasText {
+		return false
+	}
+	kept := 0
+	for _, link := range stable.Links {
+		if slices.ContainsFunc(canary.Links, func(other *url.URL) bool { return other.Path == link.Path }) {
+			kept++
+		}
+	}
+	return stable.Text.IsMostlyIn(canary.Text) || 2*kept >= len(stable.Links)
+}
+
+// isOtherPage reports whether the canary redirects to a page with content of its own, which need
+// not have the size or the scripts of stable's.
+func isOtherPage(stable, canary *fetch.View) bool {
+	return HasMoved(stable, canary) && (canary.Size >= minSize || len(canary.Assets) > 0)
+}
