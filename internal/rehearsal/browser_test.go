@@ -98,6 +98,17 @@ func TestRenderedPages(t *testing.T) {
 		}
 	}
 	overlay := linksTo("/", "/", "/") + `<img src=/logo.svg><div style="position: fixed; inset: 0">`
+	afterCall := func(call, then string) site {
+		return site{"/app.js": moduleWith(`document.body.append("Loading"); fetch(` + call + `).then(() => {` + then + `})`), "/api/auth/verify": status(200)}
+	}
+	query := afterCall(`"/graphql", {method: "POST", body: '{"query": "{a}"}'}`, showText)
+	localAPI := afterCall(`"http://localhost:9/cart"`, showText)
+	analytics := runs(showText + `fetch("/collect", {method: "POST"})`)
+	sections := strings.Repeat("<section style='min-height: 3000px'>"+filler+"</section>", 10)
+	styled := func(markup, style string) site {
+		return site{"/": htmlWith("<img src=/logo.svg>" + markup + "<style>" + style + "</style>")}
+	}
+	const logged = `console.error(new TypeError("no price"));`
 	const list = `fetch("/api/cart").then(r => r.json()).then(items => document.body.append("items: " + items));`
 	for _, c := range []struct {
 		name           string
@@ -120,7 +131,16 @@ func TestRenderedPages(t *testing.T) {
 		{"loading screen", nil, site{"/": htmlWith(overlay + "Loading</div>")}, "empty: has a layer"},
 		{"needs a write", nil, runs(`fetch("/graphql", {method: "POST"}).then(() => {` + showText + `})`), string(withheld)},
 		{"needs an unreachable CDN", nil, site{"/": htmlWith("<script src=https://down.example/a.js></script>"), "/app.js": moduleWith("show()")}, string(withheld)},
+		{"both need a write", query, query, string(withheld)},
+		{"both need a local API", localAPI, localAPI, string(withheld)},
+		{"after a call with an action word", afterCall(`"/api/auth/verify"`, showText), afterCall(`"/api/auth/verify"`, showText+"null.price"), "exception: throws TypeError"},
+		{"caught by a framework", styled("<button>Buy</button>", ""), runs(showText + logged), "exception: loses content after TypeError: no price"},
+		{"transparent", nil, styled("", "body{opacity:0}"), "empty: shows a blank window"},
 
+		{"harmless logged error", nil, runs(showText + logged), "works"},
+		{"analytics", analytics, analytics, "works"},
+		{"slow fade-in", nil, styled("", "@keyframes in{from{opacity:0}} body{animation: in 1s 9s both}"), "works"},
+		{"skipped sections", styled(sections, ""), styled(sections, "section{content-visibility:auto}"), "works"},
 		{"untidy", untidy("oldName"), untidy("newName"), "works"},
 		{"new cookie banner", nil, site{"/": htmlWith(overlay + "<p><button>Accept</button></div>")}, "works"},
 		{"late content", site{"/": pageWith("")}, runs("setTimeout(() => {" + showText + "}, 1200)"), "works"},
@@ -142,7 +162,7 @@ func TestRenderedPages(t *testing.T) {
 			}
 			got := string(first.page.cause)
 			switch {
-			case first.page.approved != nil && first.page.Reference.IsRendered():
+			case first.page.outcome == works && first.page.Reference.IsRendered():
 				got = "works"
 			case first.loss != nil:
 				got = first.loss.Symptom + ": " + first.loss.What
@@ -177,6 +197,28 @@ func TestBrowserFindsLinkedFault(t *testing.T) {
 	tr.canary["/api/stop"] = func(http.ResponseWriter, *http.Request) { b.Close() }
 	tr.canary["/app.js"] = moduleWith(`fetch("/api/stop")`)
 	expect(t, tr.runInBrowser(t, b), missing, "the browser has crashed")
+}
+
+func TestBrowserOpensChangedPagesAndOneOfEachKind(t *testing.T) {
+	b := browsertest.Start(t)
+	t.Parallel()
+	version := func(last string) site {
+		return manual(site{"/docs/k": document(filler + linksTo("/blog/2026/a", "/blog/2026/b")), "/docs/l": document(filler + last), "*": document(filler)})
+	}
+	tr := &trial{stable: version(""), canary: version("<p>New<script>null.price</script>")}
+	o, req := tr.inBrowser(t, b)
+	o.BothVersions, o.Unpaced = true, true
+	result := Run(t.Context(), o, req)
+	expect(t, result.Reply, pass, "note: GET /docs/l on v2 throws TypeError.*15 of 15")
+	opened := tr.requested(func(r *http.Request) bool {
+		return strings.Contains(r.UserAgent(), "Chrome") && r.Header.Get("Sec-Fetch-Dest") == "document"
+	})
+	if want := []string{"/", "/blog/2026/a", "/docs/a", "/docs/l"}; !slices.Equal(opened, want) {
+		t.Errorf("opened %q, want %q", opened, want)
+	}
+	if len(result.Changed) != 1 || result.Changed[0].Canary == nil || result.FirstPage.Stable == nil {
+		t.Errorf("got %d changes, or pictures are missing", len(result.Changed))
+	}
 }
 
 // An office is an application with a login form, and one session for each user across its versions.

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -82,6 +83,7 @@ func shop(changes site) site {
 type trial struct {
 	stable, canary site
 	input          *pluginv1.Rehearsal
+	options        Options
 
 	moreStable, moreCanary []site // further endpoints, from port 81
 	morePages              []string
@@ -94,6 +96,7 @@ type trial struct {
 	mu       sync.Mutex
 	requests []*http.Request
 	took     time.Duration
+	result   *report.Result
 }
 
 func (tr *trial) run(t *testing.T) (reply *pluginv1.EvaluateReply) {
@@ -131,10 +134,12 @@ func (tr *trial) run(t *testing.T) (reply *pluginv1.EvaluateReply) {
 			go tr.visit(ctx)
 		}
 		began := time.Now()
-		reply = Run(t.Context(), Options{Transport: transport, Secret: testPassword}, &pluginv1.EvaluateRequest{
+		tr.options.Transport, tr.options.Secret = transport, testPassword
+		tr.result = Run(t.Context(), tr.options, &pluginv1.EvaluateRequest{
 			StableVariant: "v1", CanaryVariant: "v2", Rehearsal: tr.input, State: tr.state,
 			StableAddresses: start("v1", tr.stable, tr.moreStable), CanaryAddresses: start("v2", tr.canary, tr.moreCanary),
-		}).Reply
+		})
+		reply = tr.result.Reply
 		stop()
 		tr.took = time.Since(began)
 		time.Sleep(time.Minute) // for the handlers
