@@ -83,6 +83,7 @@ var jobs = append([]job{
 	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
 	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
+	{"compare", "dona compare without a browser vs. curl, for pages of 20 KB from nginx", only(compareJob), false},
 	{"rehearsal", "dona proxy with and without remembering pages, 1 KiB responses", only(rehearsalJob), false},
 	{"idle", "three sites without visitors, after a release of each", idleJob, false},
 	{"verdict", "the verdicts of each gate on uneven traffic", verdictJob, false},

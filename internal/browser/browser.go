@@ -34,6 +34,8 @@ type Visit struct {
 	Handler Handler
 	// MinText is the length of text below which the page gets more time to show its content.
 	MinText int
+	// TestBlank sets Page.Blank, which costs a screenshot.
+	TestBlank bool
 	// PictureWidth selects a screenshot, unless it is 0.
 	PictureWidth int
 	// Login is typed into the page, unless it is nil. The result is then the page that follows.

@@ -91,7 +91,8 @@ func (r *run) askStable(ctx context.Context, t *probe, canary *fetch.View) bool 
 // isSettled reports whether it is not worth waiting for stable to recover, because both variants
 // have started, and are likely to keep failing a page alike.
 func (r *run) isSettled(t *probe, stable, canary *fetch.View) bool {
-	if stable.SpeaksOtherProtocol() {
+	isFix := t.loss == nil && r.isFix(stable, canary) && t.stable.Failures >= fetch.BriefRetries
+	if isFix || stable.SpeaksOtherProtocol() {
 		return true
 	}
 	hasStarted := r.stable.HasServed && r.canary.HasServed
@@ -149,7 +150,7 @@ func causeOf(stable *fetch.View) cause {
 	return stableFails
 }
 
-// maxWithoutCORS is how many needless requests stable gets, if the site does not use CORS.
+// maxWithoutCORS is how many needless requests stable gets for remembered pages without CORS.
 const maxWithoutCORS = 3
 
 // completeCORS tests a page with an Origin if it may be meant for other sites.
@@ -159,7 +160,8 @@ func (r *run) completeCORS(ctx context.Context, p *page, canary *fetch.View) {
 		return
 	}
 	mayBeAPI := !p.IsLinked() && (!stable.IsHTML() || stable.CORS.Varies)
-	isUnknown := mayBeAPI && !stable.CORS.IsKnown && r.baseline.withoutCORS < maxWithoutCORS
+	isWorthARequest := p.Listed || stable.CORS.Varies || r.baseline.withoutCORS < maxWithoutCORS
+	isUnknown := mayBeAPI && !stable.CORS.IsKnown && isWorthARequest
 	if stable.CORS.Origin == "" && !isUnknown {
 		return
 	}

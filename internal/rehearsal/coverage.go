@@ -31,6 +31,7 @@ var remedies = map[cause]struct{ rollout, command string }{
 	emptyPage:      {"list pages that have content in rehearse_paths", "check the host name that the application expects, and set it with --site"},
 	noBrowser:      {"use explore: browser", "install Chromium, and use --explore browser"},
 	notOpened:      {"list them in rehearse_paths", "list them with --path"},
+	confidential:   {"list them in rehearse_paths", "list them with --path"},
 	sparedStable:   {"run dona compare", ""},
 	withheld:       {"list their API in rehearse_paths, if it accepts GET", "list their API with --path, if it accepts GET"},
 }
@@ -58,6 +59,9 @@ func (r *run) measureCoverage() (c report.Coverage) {
 			continue
 		}
 		name := fmt.Sprintf("%s%.120s", r.hostOf(link.URL), safepath.WithoutSecrets(discover.LocalName(link.URL)))
+		if !link.Public {
+			name = ""
+		}
 		r.addGap(&c, cmp.Or(r.skipCause(ended, link), r.crawl.ended), name)
 	}
 	return c

@@ -46,6 +46,7 @@ type crawl struct {
 
 	served           map[string]*page // one page of each kind that the canary has served
 	toleratedScripts map[string]bool  // the top directories of missing scripts that are no difference
+	assetDirectories map[string]bool  // the top directories that the other pages load files from
 	askedStable      map[bool]int     // suspects of a rollout, by whether they are server errors
 }
 
@@ -53,7 +54,8 @@ func newCrawl(limit int) crawl {
 	return crawl{
 		frontier: discover.NewFrontier(), robots: map[robotsKey]*discover.Robots{}, limit: limit, ended: endedEarly,
 		kinds: map[string]int{}, tested: map[linkKey]linkResult{},
-		served: map[string]*page{}, toleratedScripts: map[string]bool{}, askedStable: map[bool]int{},
+		served: map[string]*page{}, toleratedScripts: map[string]bool{}, assetDirectories: map[string]bool{},
+		askedStable: map[bool]int{},
 	}
 }
 
@@ -69,14 +71,15 @@ func (r *run) extraCrawlTime() time.Duration {
 func (r *run) shouldCrawl() bool {
 	isUp := r.unreachable == nil && r.baseline.lost == nil && r.canary.HasServed
 	hasBaseline := slices.ContainsFunc(r.pages, func(p *page) bool { return p.matched || p.outcome != untested })
-	isUseful := r.options.BothVersions || r.mayPass()
-	return r.explorer.Explores && isUp && (hasBaseline && isUseful)
+	isUseful := r.explorer.Explores && (r.options.BothVersions || r.mayPass())
+	return isUp && hasBaseline && isUseful
 }
 
 // crawlSite ends before the rehearsal's own time limit, so that it never holds a rollout.
 func (r *run) crawlSite(ctx context.Context) {
 	end, _ := ctx.Deadline()
-	available := min(crawlTime+r.extraCrawlTime()+confirmTime, time.Until(end)-fetch.RequestTimeout)
+	warmup := max(r.warmup-time.Since(r.began), 0) // no loss is confirmed before its end
+	available := min(warmup+crawlTime+r.extraCrawlTime()+confirmTime, time.Until(end)-fetch.RequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, available)
 	defer cancel()
 	r.beginUntil = time.Now().Add(available)

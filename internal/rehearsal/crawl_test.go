@@ -6,11 +6,13 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
@@ -67,6 +69,16 @@ func TestCrawlFindsBrokenPages(t *testing.T) {
 	inSitemap := func(page http.HandlerFunc) site {
 		return site{"/sitemap.xml": sitemapOf("sitemapindex", "/posts.xml"), "/posts.xml": sitemapOf("urlset", "/blog/how-to-run"), "/blog/how-to-run": page}
 	}
+	records := func(paths ...string) site {
+		s := chapterWith(nil, paths...)
+		for _, path := range paths {
+			s[path] = document("Item")
+		}
+		return s
+	}
+	bundled := func(name, text string) site {
+		return site{name: moduleWith("1"), "/docs/a": respond("text/html", "<script src="+name+"></script>"+text)}
+	}
 	product := func(page http.HandlerFunc) site {
 		return chapterWith(site{"/products/123456": page}, "/products/123456")
 	}
@@ -85,6 +97,12 @@ func TestCrawlFindsBrokenPages(t *testing.T) {
 		"number":                      {product(document("Rye")), product(status(500)), "/products/123456", "failure:GET /products/*"},
 		"renamed representative page": {chapterWith(site{"/shop/rye": document("Rye")}, "/shop/rye"), chapterWith(site{"/shop/oat": document("Rye")}, "/shop/oat"), "404", "not-found:GET /shop/rye"},
 		"login in the layout":         {nil, site{"/docs/a": redirect("/login"), "/login": document(filler + "<input type=password>")}, "redirects to /login", "redirect:GET /docs/a"},
+		"maintenance in the layout":   {nil, site{"/docs/a": redirect("/maintenance"), "/maintenance": document("Back soon " + filler)}, "redirects to /maintenance", "redirect:GET /docs/a"},
+		"error that leads home":       {nil, site{"/docs/a": respond("text/html", `<meta http-equiv=refresh content="5;url=/">Sorry`)}, "only", "empty:GET /docs/a"},
+		"colon in a name":             {chapterWith(site{"/docs/a_:b": document("Text")}, "a_:b"), chapterWith(site{"/docs/a_:b": status(500)}, "a_:b"), "500", "failure:GET /docs/a_:b"},
+		"fewer records":               {records("/items/11", "/items/12"), records("/items/1"), "GET /items/12 on v2 returns 404", "not-found:GET /items/*"},
+		"link to the same sidebar":    {nil, site{"/docs/a": document("Sorry" + linksTo("/docs/b"))}, "only", "empty:GET /docs/a"},
+		"error with a rebuilt bundle": {bundled("/a1.js", filler), bundled("/b2.js", "Server Error"), "only", "empty:GET /docs/a"},
 		"error page with a link":      {nil, site{"/docs/a": document("Sorry" + linksTo("/help")), "/help": document("Help " + filler)}, "only", "empty:GET /docs/a"},
 	} {
 		inBothModes(t, name, func(t *testing.T, newTrial func(stable, canary site) *trial) {
@@ -111,6 +129,8 @@ func TestCrawlOfHealthyVersions(t *testing.T) {
 		"untidy":                {untidy, untidy, "compared 13 of 15 known pages, and not 2 pages: fails on stable"},
 		"removed but linked":    {nil, site{"/docs/l": nil}, "v2 has a link to /docs/l, which returns 404, on the page /;"},
 		"mistyped link":         {nil, chapterWith(nil, "/typo"), "a new link to /typo, which returns 404, on the page /docs/a;"},
+		"redirect loop":         {nil, site{"/docs/l": redirect("/docs/l")}, "a link to /docs/l, which redirects in a loop"},
+		"meta refresh":          {nil, site{"/docs/a": respond("text/html", `<meta http-equiv=Refresh content="0; URL=/guide">`), "/guide": document(filler)}, "16 of 16"},
 		"shortened":             {nil, site{"/docs/l": document("Moved")}, "15 of 15"},
 		"now private":           {nil, site{"/docs/l": status(403)}, "of 15"},
 		"minified":              {nil, site{"/docs/a": respond("text/html", "<main>"+filler+"</main><footer>Bakery"), "/docs/l": respond("text/html", "<main>"+filler+"</main><p>Other")}, "15 of 15"},
@@ -196,6 +216,12 @@ func TestLocalVersionsNeedNoPauses(t *testing.T) {
 	expect(t, comparisonOf(nil, starting).run(t), pass, "15 of 15")
 }
 
+func TestLocalVersionWithANewRateLimit(t *testing.T) {
+	for _, perSecond := range []float64{2, 3, 10} {
+		expect(t, comparisonOf(nil, manual(nil).with(limiter(perSecond))).run(t), pass, "15 of 15")
+	}
+}
+
 func TestSkippedLinksAreCountedAndNeverRequested(t *testing.T) {
 	s := chapterWith(site{
 		"/robots.txt":  respond("text/plain", "User-agent: *\nDisallow: /löschen\nSitemap: https://example.com/map.xml\nSitemap: /jobs/map.xml"),
@@ -229,6 +255,31 @@ func TestSkippedLinksAreCountedAndNeverRequested(t *testing.T) {
 			t.Errorf("a link was requested %d times, want once from each version", n)
 		}
 	})
+}
+
+func TestLinksBehindAKeyAreOnlyCounted(t *testing.T) {
+	inbox := func(text string) site {
+		return site{"/inbox": document(linksTo("/reset/confidential", "/invoices/481516", "/draft")), "/draft": document("confidential " + text)}
+	}
+	tr := comparisonOf(inbox("a"), inbox("b"))
+	tr.input.Pages = []*donav1.Page{{Url: "https://example.com/inbox?key=confidential", Listed: true}}
+	expect(t, tr.run(t), pass, "not 2 pages: linked with a listed query")
+	if all := fmt.Sprint(*tr.result); strings.Contains(all, "confidential") || strings.Contains(all, "481516") {
+		t.Errorf("got %s", all)
+	}
+}
+
+func TestCrawlWaitsForTheWarmup(t *testing.T) {
+	tr := rolloutOf(nil, site{"/docs/l": status(500)})
+	tr.input.WarmupSeconds = 300
+	expect(t, tr.run(t), breach, "returns 500", "failure:GET /docs/l")
+}
+
+func TestAddedPageWithTheScriptOfUnseenPages(t *testing.T) {
+	formula := document("A page with a formula<script src=/vendor/math.js></script>")
+	tr := rolloutOf(site{"/docs/l": formula}, chapterWith(site{"/docs/l": formula, "/docs/m": formula}, "/docs/m"))
+	tr.input.ExplorePages = 10
+	expect(t, tr.run(t), pass, "note: GET /docs/m on v2 loads /vendor/math.js")
 }
 
 func TestChangesAreListed(t *testing.T) {

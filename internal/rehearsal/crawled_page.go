@@ -52,16 +52,31 @@ func (r *run) triage(ctx context.Context, p *page, canary *fetch.View) (isSuspec
 	return false
 }
 
+func isDead(w *fetch.View) bool {
+	return w.Symptom == classify.NotFound || w.Symptom == classify.RedirectLoop
+}
+
 // isSuspect reports whether only stable can tell if a crawled page of the canary is as it should be.
 func (r *run) isSuspect(canary *fetch.View) bool {
 	if !canary.Succeeded() {
-		return canary.Transient() || canary.Symptom == classify.NotFound
+		return canary.Transient() || isDead(canary)
 	}
-	first := r.firstPage().Reference
-	closesDocuments := first != nil && first.Complete
 	throws := canary.IsRendered() && r.unknownException(canary) != ""
-	isDamaged := closesDocuments && rules.MayBeCut(canary) || throws
+	isDamaged := r.closesDocuments() && rules.MayBeCut(canary) || throws
 	return isDamaged || len(r.newlyMissingScripts(canary)) > 0
+}
+
+// closesDocuments reports whether the site's pages are expected to have their final end tags.
+func (r *run) closesDocuments() bool {
+	first := r.firstPage().Reference
+	return first != nil && first.Complete
+}
+
+// hasUnseenSiblings reports whether the page limit leaves out pages of the same kind.
+func (r *run) hasUnseenSiblings(p *page) bool {
+	kind := discover.Kind(p.URL)
+	isUnseen := func(link *discover.Link) bool { return !r.isTaken(link) && discover.Kind(link.URL) == kind }
+	return r.crawl.pages >= r.crawl.limit && slices.ContainsFunc(r.crawl.frontier.Links, isUnseen)
 }
 
 // isCrawlReference includes a missing page, because a page that the canary adds must work too.
@@ -73,11 +88,18 @@ func isCrawlReference(stable *fetch.View) bool {
 func (r *run) breakage(p *page, canary *fetch.View) *rules.Loss {
 	stable := p.Reference
 	isAdded := stable.Symptom == classify.NotFound
-	if isAdded && r.failedBefore(p) {
+	missing := r.newlyMissingScripts(canary)
+	// Older pages may lack the script too, if another server provides its directory.
+	if isAdded && len(missing) > 0 && r.hasUnseenSiblings(p) {
+		missing = slices.DeleteFunc(missing, func(a fetch.BrokenAsset) bool { return !r.crawl.assetDirectories[discover.TopDirectory(a.Path)] })
+	}
+	// A build may include templates. By the time of its probe, a real page is known to have a link.
+	if isAdded && r.isOpen(p) && !r.crawl.frontier.Find(p.URL).Published {
 		return nil
 	}
-	for _, found := range rules.Breakages(stable, canary, r.newlyMissingScripts(canary)) {
-		if !r.isAccepted(p, found.Symptom) {
+	for _, found := range rules.Breakages(stable, canary, missing) {
+		isExcused := r.isAccepted(p, found.Symptom) || isAdded && r.failedBefore(p)
+		if !isExcused {
 			return found
 		}
 	}
@@ -109,7 +131,7 @@ func (r *run) settle(ctx context.Context, p *page, canary *fetch.View) {
 	switch {
 	case canary.Succeeded():
 		r.recordWorking(ctx, p, canary)
-	case canary.Excused, canary.Redirect != nil && !workedBefore:
+	case canary.Excused, canary.Redirect != nil && (!workedBefore || canary.RedirectKind() == classify.WithinSite):
 		p.cause = causeOf(canary)
 	case workedBefore && r.isAccepted(p, canary.Symptom.String()):
 		p.cause = acceptedChange
@@ -123,7 +145,7 @@ func (r *run) settle(ctx context.Context, p *page, canary *fetch.View) {
 	default:
 		p.cause = causeOf(cmp.Or(stable, canary))
 	}
-	if canary.Symptom == classify.NotFound {
+	if isDead(canary) {
 		p.isMissing, p.absence = true, canary.Describe()
 	}
 }

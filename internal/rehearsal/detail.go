@@ -162,10 +162,9 @@ func (r *run) describe(p *page) string {
 	if p.endpoint != "" {
 		text += "; the endpoint is " + p.endpoint + ", and another one works"
 	}
-	if link := r.crawl.frontier.Find(p.URL); link != nil && link.Versions&discover.Canary != 0 && p.IsLinked() {
-		if p.Crawled || p.loss.Symptom == classify.NotFound.String() {
-			text += "; the link is on " + link.Source
-		}
+	needsSource := p.Crawled || p.IsLinked() && p.loss.Symptom == classify.NotFound.String()
+	if needsSource && r.isLinkedBy(p, discover.Canary) {
+		text += "; the link is on " + r.crawl.frontier.Find(p.URL).Source
 	}
 	if typed := r.typedURL(p); typed != r.pathOf(p) {
 		text += "; the URL is " + typed

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/explore"
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
@@ -147,7 +148,7 @@ func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 		options: o, explorer: shared, crawl: newCrawl(int(cmp.Or(in.ExplorePages, explore.DefaultPages))), changes: report.NewChanges(),
 		accepted: in.Accepted, warmup: min(time.Duration(in.WarmupSeconds)*time.Second, maxWarmup), began: time.Now(),
 		moves: moves{}, invented: map[string]*catchAll{}, sameText: map[uint32]map[*page]uint32{},
-		taken: map[string]bool{}, openedKinds: map[string]bool{}, staticTemplates: map[string]bool{},
+		replacements: map[*discover.Link]bool{}, taken: map[string]bool{}, openedKinds: map[string]bool{}, staticTemplates: map[string]bool{},
 	}
 	r.pages, r.site = pagesOf(in)
 	// If the user lists the first page, the last listed one may be on another host.

@@ -18,6 +18,8 @@ const (
 	sitemapTime = 20 * time.Second
 	// sitemapDepth puts the pages of a sitemap after those that the first page links to.
 	sitemapDepth = 1
+	// noSitemap names the source of the files of a directory.
+	noSitemap = ""
 )
 
 type robotsKey struct {
@@ -40,10 +42,17 @@ func (r *run) addLinks(p *page, canary *fetch.View) {
 		if link := r.crawl.frontier.Find(p.URL); link != nil && p.IsLinked() {
 			from.Depth = link.Depth
 		}
-		if p.hasListedQuery() {
-			from.Ignore = p.sharesListedQuery
+		if r.isBehindKey(p) {
+			from.IsPrivate = func(*url.URL) bool { return true }
+		} else if p.hasListedQuery() {
+			from.IsPrivate = p.sharesListedQuery
 		}
 		r.crawl.frontier.Add(from, anchors)
+		if versions == discover.Stable|discover.Canary && stable.URL.Host != w.URL.Host {
+			from.URL, from.Versions = stable.URL, discover.Stable
+			isElsewhere := func(a discover.Anchor) bool { return !strings.Contains(a.Reference, stable.URL.Host) }
+			r.crawl.frontier.Add(from, slices.DeleteFunc(anchors, isElsewhere)) // absolute links to stable
+		}
 	}
 	if stable != nil && stable.IsCopy {
 		add(canary, discover.Stable|discover.Canary)
@@ -55,6 +64,15 @@ func (r *run) addLinks(p *page, canary *fetch.View) {
 	add(canary, discover.Canary)
 }
 
+// isBehindKey reports whether a page is listed with a secret, or is known only through such a page.
+func (r *run) isBehindKey(p *page) bool {
+	if !p.IsLinked() {
+		return safepath.WithoutSecrets(p.URL.RequestURI()) != p.URL.RequestURI()
+	}
+	link := r.crawl.frontier.Find(p.URL)
+	return link != nil && !link.Public
+}
+
 func (r *run) hasNoFollow(w *fetch.View) bool {
 	inBrowser := w.IsRendered() && w.Shown.NoFollow
 	return (w.NoFollow || inBrowser) && !r.options.IgnoreRobots
@@ -62,7 +80,7 @@ func (r *run) hasNoFollow(w *fetch.View) bool {
 
 func (r *run) isLinkedBy(p *page, version discover.Versions) bool {
 	link := r.crawl.frontier.Find(p.URL)
-	return link != nil && link.Versions&version != 0
+	return link != nil && link.Published && link.Versions&version != 0
 }
 
 // markTaken notes the URLs that were compared before the crawl, including the targets of redirects.
@@ -84,6 +102,8 @@ func (r *run) skipCause(ctx context.Context, link *discover.Link) cause {
 	switch {
 	case safepath.Excluded(link.URL.Path, r.stable.Settings.Exclude):
 		return excluded
+	case !link.Public:
+		return confidential
 	case !link.Followable:
 		return markedNoFollow
 	case !link.InSitemap && !safepath.SafePublicLink(link.URL):
@@ -149,8 +169,8 @@ func (r *run) readSitemaps(ctx context.Context) {
 		r.readSitemapsOf(ctx, r.stable, discover.Stable)
 	}
 	r.readSitemapsOf(ctx, r.canary, discover.Canary)
-	r.addSitemap("the directory", discover.Stable, r.options.StableFiles)
-	r.addSitemap("the directory", discover.Canary, r.options.CanaryFiles)
+	r.addSitemap(noSitemap, discover.Stable, r.options.StableFiles)
+	r.addSitemap(noSitemap, discover.Canary, r.options.CanaryFiles)
 }
 
 func (r *run) readSitemapsOf(ctx context.Context, v *fetch.Variant, version discover.Versions) {
@@ -172,7 +192,7 @@ func (r *run) readSitemapsOf(ctx context.Context, v *fetch.Variant, version disc
 		if target == nil || slices.Contains(read, target.RequestURI()) || safepath.Excluded(target.Path, v.Settings.Exclude) {
 			continue
 		}
-		if len(read) == discover.MaxSitemaps || time.Since(began) > sitemapTime || r.crawl.frontier.Incomplete && len(read) > 0 {
+		if len(read) == discover.MaxSitemaps || time.Since(began) > sitemapTime {
 			r.crawl.frontier.Incomplete = true
 			return
 		}
@@ -196,7 +216,8 @@ func (r *run) addSitemap(name string, version discover.Versions, paths []string)
 		anchors[i].Reference = path
 	}
 	from := discover.Source{
-		Name: name, Site: r.site, URL: r.site, Base: r.site, Versions: version, Depth: sitemapDepth, Sitemap: true, Compared: r.options.BothVersions,
+		Name: name, Site: r.site, URL: r.site, Base: r.site, Versions: version, Depth: sitemapDepth,
+		Sitemap: true, Directory: name == noSitemap, Compared: r.options.BothVersions,
 	}
 	r.crawl.frontier.Add(from, anchors)
 }

@@ -1,6 +1,7 @@
 package rehearsal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -55,40 +56,9 @@ func (r *run) lostLinks(ctx context.Context, p *page, canary *fetch.View) *rules
 		}
 	}
 	for _, link := range dead {
-		r.addDeadLink(link)
-	}
-	return nil
-}
-
-func (r *run) addDeadLink(link report.DeadLink) {
-	if !slices.ContainsFunc(r.dead, func(other report.DeadLink) bool { return other.Link == link.Link }) {
 		r.dead = append(r.dead, link)
 	}
-}
-
-// collectDeadLinks adds those of the crawl, and notes the ones that are not differences.
-func (r *run) collectDeadLinks() {
-	for _, p := range r.pages {
-		if p.outcome == differs || p.outcome == works { // the crawl has confirmed or refuted it
-			r.dead = slices.DeleteFunc(r.dead, func(link report.DeadLink) bool { return link.Link == r.nameOf(p) })
-		}
-		if !p.isMissing || !r.isLinkedBy(p, discover.Canary) || r.isAccepted(p, classify.NotFound.String()) {
-			continue
-		}
-		if link := r.crawl.frontier.Find(p.URL); link.IsNew() || p.outcome == removed {
-			r.addDeadLink(report.DeadLink{Page: link.Source, Link: r.nameOf(p), Reason: p.absence})
-			if p.outcome == untested {
-				p.outcome, p.cause = deadLink, ""
-			}
-		}
-	}
-	for _, link := range r.dead[:min(len(r.dead), maxNewLinks)] {
-		which := "a new link"
-		if slices.ContainsFunc(r.pages, func(p *page) bool { return p.outcome == removed && r.nameOf(p) == link.Link }) {
-			which = "a link"
-		}
-		r.note("%s has %s to %s, which %s, on the page %s", r.canary.Name, which, link.Link, link.Reason, link.Page)
-	}
+	return nil
 }
 
 // linksOnlyIn returns the links of a view that another view lacks.
@@ -138,10 +108,41 @@ func (r *run) testLink(ctx context.Context, v *fetch.Variant, p *page, w *fetch.
 	}
 	linked := r.linkedPage(ctx, p, link)
 	got := v.Get(ctx, w.Endpoint, v.Locate(linked.URL), linked.Target, 1)
-	isDead := slices.Contains([]classify.Symptom{classify.NotFound, classify.Failure, classify.RedirectLoop}, got.Symptom)
-	if isDead && !got.Throttled() {
+	fails := slices.Contains([]classify.Symptom{classify.NotFound, classify.Failure, classify.RedirectLoop}, got.Symptom)
+	if fails && !got.Throttled() {
 		problem = got.Describe()
 	}
 	r.crawl.tested[key] = linkResult{problem, time.Now()}
 	return problem
+}
+
+// collectDeadLinks adds those of the crawl, and notes the ones that are not differences.
+func (r *run) collectDeadLinks() {
+	outcomes := map[string]outcome{}
+	for _, p := range r.pages {
+		outcomes[r.nameOf(p)] = p.outcome
+		if !p.isMissing || !r.isLinkedBy(p, discover.Canary) || r.isAccepted(p, classify.NotFound.String()) {
+			continue
+		}
+		if link := r.crawl.frontier.Find(p.URL); link.IsNew() || p.outcome == removed {
+			r.dead = append(r.dead, report.DeadLink{Page: link.Source, Link: r.nameOf(p), Reason: p.absence})
+			p.outcome, p.cause = cmp.Or(p.outcome, deadLink), ""
+		}
+	}
+	seen := map[string]bool{}
+	r.dead = slices.DeleteFunc(r.dead, func(link report.DeadLink) bool {
+		isSettled := seen[link.Link] || outcomes[link.Link] == differs || outcomes[link.Link] == works
+		seen[link.Link] = true
+		return isSettled
+	})
+	if len(r.dead) >= classify.ManyRoutes {
+		r.note("%s has at least %d dead links that are new, or that work on %s", r.canary.Name, len(r.dead), r.stable.Name)
+	}
+	for _, link := range r.dead[:min(len(r.dead), maxNewLinks)] {
+		which := "a new link"
+		if outcomes[link.Link] == removed {
+			which = "a link"
+		}
+		r.note("%s has %s to %s, which %s, on the page %s", r.canary.Name, which, link.Link, link.Reason, link.Page)
+	}
 }

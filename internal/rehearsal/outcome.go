@@ -29,7 +29,7 @@ func (r *run) match(ctx context.Context, t *probe, canary *fetch.View) {
 		return
 	}
 	r.recordWorking(ctx, p, canary)
-	if len(r.accepted) > 0 && !p.wasSplit && rules.FirstLoss(p.Reference, canary, func(string) bool { return false }) != nil {
+	if len(r.accepted) > 0 && p.explanation == "" && rules.FirstLoss(p.Reference, canary, func(string) bool { return false }) != nil {
 		p.accepted = true
 	}
 	r.close(t)

@@ -40,6 +40,7 @@ const (
 	overLimit         cause = "over the page limit"
 	excluded          cause = "excluded"
 	mayAct            cause = "the URL suggests an action or has a token"
+	confidential      cause = "linked with a listed query, which may be a key"
 	markedNoFollow    cause = "marked nofollow"
 	disallowed        cause = "forbidden by robots.txt"
 	sparedStable      cause = "may be faulty, and was not requested from stable"
@@ -52,22 +53,23 @@ const (
 type page struct {
 	*fetch.Target
 
-	outcome  outcome
-	cause    cause       // if untested
-	loss     *rules.Loss // if it differs, or is unconfirmed
-	endpoint string      // with the loss, if another endpoint works
-	absence  string      // how the canary responds, if the page is removed or missing
+	outcome     outcome
+	cause       cause       // if untested
+	loss        *rules.Loss // if it differs, or is unconfirmed
+	endpoint    string      // with the loss, if another endpoint works
+	explanation string      // why its loss is an ordinary change
+	absence     string      // how the canary responds, if the page is removed or missing
 
 	matched  bool        // an endpoint of the canary responds like reference, even if with a login page
 	accepted bool        // it matches only because a difference is accepted
 	uneven   bool        // another endpoint does not
 	approved *fetch.View // the canary's response, if it matches although its markup may not
 
-	isAdded, isMissing   bool // it is not found on stable, or on the canary
-	failsOnStable        bool
-	hasChanged, wasSplit bool
-	isHTML               bool
-	announced            bool
+	isAdded, isMissing bool // it is not found on stable, or on the canary
+	failsOnStable      bool
+	hasChanged         bool
+	isHTML             bool
+	announced          bool
 }
 
 // hasListedQuery reports whether the user gave the page a query, which may be a key.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 )
@@ -52,8 +53,9 @@ type run struct {
 	loginProblem     string
 	differences      int
 
-	taken                        map[string]bool // the URLs that the crawl need not request
-	openedKinds, staticTemplates map[string]bool // see rememberTemplate
+	taken                        map[string]bool         // the URLs that the crawl need not request
+	replacements                 map[*discover.Link]bool // each explains one page with another ID
+	openedKinds, staticTemplates map[string]bool         // see rememberTemplate
 
 	basePath string
 	notes    []string

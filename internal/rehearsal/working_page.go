@@ -27,6 +27,9 @@ func (r *run) recordWorking(ctx context.Context, p *page, canary *fetch.View) {
 		return
 	}
 	p.isAdded = stable != nil && stable.Symptom == classify.NotFound
+	if (p.isAdded || p.failsOnStable) && r.mayQuote(p) {
+		r.noteNewPage(p, canary)
+	}
 	if p.First {
 		r.basePath = basePathOf(canary)
 	}
@@ -43,7 +46,10 @@ func (r *run) recordWorking(ctx context.Context, p *page, canary *fetch.View) {
 
 // unseenCause returns why a response without a loss does not show that the page works, or "".
 func (r *run) unseenCause(p *page, canary *fetch.View) cause {
-	requiresLogin := canary.RequiresLogin() && p.Crawled || p.Reference != nil && p.Reference.RequiresLogin()
+	requiresLogin := p.Reference != nil && p.Reference.RequiresLogin()
+	if p.Crawled { // a page such as /docs/installation has neither a form nor a return address
+		requiresLogin = canary.RequiresLogin() && (canary.Inputs > 0 || canary.URL.RawQuery != "")
+	}
 	switch {
 	case requiresLogin:
 		return loginRequired
@@ -68,6 +74,11 @@ func (r *run) rememberServed(p *page, canary *fetch.View) {
 	for _, kind := range []string{"", discover.Kind(p.URL)} {
 		r.crawl.served[kind] = cmp.Or(r.crawl.served[kind], p)
 	}
+	for _, a := range canary.Assets {
+		if !p.Crawled && classify.SameHost(a.URL, canary.URL) {
+			r.crawl.assetDirectories[discover.TopDirectory(a.URL.Path)] = true
+		}
+	}
 	for _, a := range canary.BrokenFiles() {
 		r.crawl.toleratedScripts[discover.TopDirectory(a.Path)] = true
 	}
@@ -83,7 +94,20 @@ func (r *run) isFix(stable, canary *fetch.View) bool {
 }
 
 // mayQuote excludes the pages whose content may be confidential. A listed query may be a key.
-func (r *run) mayQuote(p *page) bool { return p.isPublic() && !p.LoggedIn && !p.hasListedQuery() }
+func (r *run) mayQuote(p *page) bool {
+	mayHaveKey := p.hasListedQuery() || r.isBehindKey(p)
+	return p.isPublic() && !p.LoggedIn && !mayHaveKey
+}
+
+// noteNewPage reports the faults of an added or fixed page that are no proof without an old version.
+func (r *run) noteNewPage(p *page, canary *fetch.View) {
+	if missing := r.newlyMissingScripts(canary); len(missing) > 0 {
+		r.noteOnce(p, fmt.Sprintf("loads %.120s, which %s", missing[0].Path, missing[0].Problem))
+	}
+	if r.closesDocuments() && rules.MayBeCut(canary) {
+		r.note("%s seems to be cut off", r.describeRequest(p, r.canary))
+	}
+}
 
 // recordChange notes a page that has lost much of its text. For a report, it also records the lines.
 func (r *run) recordChange(ctx context.Context, p *page, canary *fetch.View) {
@@ -97,8 +121,8 @@ func (r *run) recordChange(ctx context.Context, p *page, canary *fetch.View) {
 	switch {
 	case rules.HasMoved(stable, canary) && r.mayQuote(p):
 		remark = canary.DescribeRedirect()
-	case p.wasSplit:
-		remark = "has moved most of its text to pages that it links to"
+	case p.explanation != "":
+		remark = p.explanation
 	case 2*after.Length < before.Length && before.Length >= fetch.MinText && !canary.IsShell():
 		remark = fmt.Sprintf("shows %d bytes of text in place of %d", after.Length, before.Length)
 		if !p.Crawled {

@@ -29,11 +29,12 @@ const (
 
 // A load records the events of one visit.
 type load struct {
-	ctx      context.Context
-	cancel   context.CancelCauseFunc
-	target   *chromedp.Target
-	handler  browser.Handler
-	handling sync.WaitGroup
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	target    *chromedp.Target
+	handler   browser.Handler
+	handling  sync.WaitGroup
+	testBlank bool
 
 	mu          sync.Mutex
 	events      browser.Events

@@ -80,6 +80,7 @@ func (t *tab) Open(v browser.Visit) (*browser.Page, error) {
 	defer cancel()
 	began := time.Now()
 	l := newLoad(ctx, t.target, v.Handler)
+	l.testBlank = v.TestBlank
 	shown, err := t.visit(l, v)
 	p := &shown.Page
 	p.Events = l.finish(shown)
@@ -154,7 +155,7 @@ func (t *tab) settle(l *load, began time.Time, hasContent func(reading) bool) (s
 		if t.evaluate(l.ctx, "__dodona.read()", &shown) != nil {
 			continue
 		}
-		shown.Blank = t.isBlank(l.ctx)
+		shown.Blank = l.testBlank && t.isBlank(l.ctx)
 		switch {
 		case patient:
 			shown.Waited = time.Since(firstIdle)

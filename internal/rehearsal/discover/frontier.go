@@ -43,9 +43,10 @@ type Source struct {
 	Versions  Versions
 	Depth     int
 	Compared  bool // stable's links on this page are known too
+	Directory bool // it lists files, which need not be pages
 	Sitemap   bool
 	NoFollow  bool
-	Ignore    func(*url.URL) bool // optional
+	IsPrivate func(*url.URL) bool // optional; selects the links that may be confidential
 }
 
 // A Link is a known page.
@@ -56,6 +57,8 @@ type Link struct {
 	Depth      int
 	InSitemap  bool
 	Followable bool // some link to it lacks nofollow
+	Public     bool // some link to it is not confidential
+	Published  bool // a page or a sitemap has it, and not only a directory
 	Taken      bool // the caller has requested it
 
 	compared, queued bool
@@ -101,7 +104,7 @@ func (f *Frontier) Add(from Source, anchors []Anchor) {
 		link, cached := f.byReference[cacheKey]
 		if !cached {
 			link = f.resolve(from, a.Reference)
-			dependsOnPage := strings.ContainsAny(a.Reference[:1], "?#") || from.Ignore != nil
+			dependsOnPage := strings.ContainsAny(a.Reference[:1], "?#")
 			if !dependsOnPage && len(f.byReference) < MaxKnown {
 				f.byReference[cacheKey] = link
 			}
@@ -122,11 +125,12 @@ func (f *Frontier) resolve(from Source, reference string) *Link {
 		f.countOtherSite(target.Scheme + "://" + target.Host)
 		return nil
 	}
-	if from.Ignore != nil && from.Ignore(target) {
-		return nil
-	}
 	target.Scheme, target.Host = from.Site.Scheme, from.Site.Host
 	name := key{target.Host, LocalName(target)}
+	// A relative link with a doubled slash would lead to the same pages under ever longer names.
+	if known := f.byName[key{target.Host, strings.ReplaceAll(name.name, "//", "/")}]; known != nil {
+		return known
+	}
 	switch {
 	case f.byName[name] != nil:
 	case len(f.Links) == MaxKnown:
@@ -147,11 +151,14 @@ func (f *Frontier) countOtherSite(origin string) {
 // update queues a link again if a new source may allow the caller to request it.
 func (f *Frontier) update(l *Link, from Source, a Anchor) {
 	before := *l
-	if from.Versions&^l.Versions&Canary != 0 {
+	isBetterSource := l.Versions&Canary == 0 || !l.Published
+	if from.Versions&Canary != 0 && isBetterSource {
 		l.Source = from.Name
 	}
 	l.Versions |= from.Versions
 	l.compared = l.compared || from.Compared
+	l.Public = l.Public || from.IsPrivate == nil || !from.IsPrivate(l.URL)
+	l.Published = l.Published || !from.Directory
 	l.InSitemap = l.InSitemap || from.Sitemap
 	l.Followable = l.Followable || !from.NoFollow && !a.NoFollow
 	if *l != before && !l.queued && !l.Taken {

@@ -23,7 +23,11 @@ func Resolve(base *url.URL, reference string) *url.URL {
 	if reference == "" || len(reference) > MaxURL {
 		return nil
 	}
-	target, err := base.Parse(withoutLineBreaks.Replace(reference))
+	reference = withoutLineBreaks.Replace(reference)
+	target, err := base.Parse(reference)
+	if err != nil && !strings.Contains(reference, "//") { // a browser allows a colon in a file name
+		target, err = base.Parse("./" + reference)
+	}
 	if err != nil || target.Scheme != "http" && target.Scheme != "https" {
 		return nil
 	}
@@ -98,7 +102,10 @@ func DifferOnlyInIDs(a, b *url.URL) bool {
 	}
 	isID := func(part string) bool { return Route(&url.URL{Path: part}) == "/*" }
 	return slices.EqualFunc(parts(a), parts(b), func(x, y string) bool {
-		return x == y || isID(x) && isID(y) || areRandomIDs(x, y)
+		if x == y || isID(x) && isID(y) {
+			return true
+		}
+		return areRandomIDs(x, y) && x != parts(a)[0] // the first part names the route
 	})
 }
 

@@ -22,6 +22,7 @@ type Explorer struct {
 	Stop      context.CancelFunc // ends the rehearsal
 	Err       error              // of the browser
 
+	sawBlank    bool // on the canary, so stable's pages must be tested too
 	publicFiles fileCache
 	local       localAPIs
 }

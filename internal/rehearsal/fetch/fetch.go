@@ -124,7 +124,7 @@ func (v *Variant) Get(ctx context.Context, endpoint string, target *url.URL, p *
 	v.Pacer.record(&r)
 	// A canary that has served nothing is starting, and uses no capacity.
 	if r.Throttled() && (v.HasServed || v.Pacer.hasVisitors) {
-		v.Pacer.slowdown = slowInterval
+		v.Pacer.throttle(&r)
 	}
 	return r
 }

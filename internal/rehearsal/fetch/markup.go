@@ -29,6 +29,7 @@ type Markup struct {
 	Links  []*url.URL
 	images []Asset
 
+	Refresh *url.URL // the target of a meta refresh
 	base    *url.URL // nil if it is too long
 	anchors []discover.Anchor
 
@@ -111,7 +112,7 @@ func (m *markupReader) readText() {
 	if m.depth < withLines {
 		return
 	}
-	if m.open[atom.Pre] == 0 {
+	if m.open[atom.Pre] == 0 && bytes.IndexByte(content, '\n') >= 0 {
 		content = bytes.ReplaceAll(content, []byte("\n"), []byte(" "))
 	}
 	m.blocks.Write(content)
@@ -206,6 +207,7 @@ func (m *markupReader) readMeta(a attributes) {
 	}
 	if match := refreshTarget.FindStringSubmatch(a.content); match != nil {
 		m.anchors = append(m.anchors, discover.Anchor{Reference: match[1]})
+		m.Refresh = resolve(m.base, match[1])
 	}
 }
 

@@ -29,7 +29,9 @@ type Pacer struct {
 	Interval    time.Duration
 	hasVisitors bool
 	unpaced     bool
-	slowdown    time.Duration // the pause after the variant has throttled a request
+	slowdown    time.Duration   // the pause after the variant has throttled a request
+	rejected    map[string]bool // the URLs of those requests
+	recovered   int             // how many of them have succeeded later
 	next        time.Time
 
 	mu     *sync.Mutex // shared by both variants, like the following
@@ -68,13 +70,33 @@ func (p *Pacer) record(r *Response) {
 	if p.hasVisitors {
 		pause = max(pause, r.Latency)
 	}
-	// Without visitors to protect, the pace recovers, so that one unavailable page does not slow all others.
 	if p.unpaced {
 		pause = 0
-		p.slowdown = p.slowdown * 3 / 4
+		p.speedUp(r)
 	}
 	*p.latest = time.Now()
 	p.next = p.latest.Add(pause)
+}
+
+func (p *Pacer) throttle(r *Response) {
+	if p.rejected == nil {
+		p.rejected = map[string]bool{}
+	}
+	p.slowdown, p.rejected[r.Requested.RequestURI()] = slowInterval, true
+}
+
+// speedUp keeps one unavailable page from slowing all others. If rejected pages work later, the
+// cause is a rate limit, and the pace stays low.
+func (p *Pacer) speedUp(r *Response) {
+	if name := r.Requested.RequestURI(); p.rejected[name] && r.Succeeded() {
+		delete(p.rejected, name)
+		p.recovered++
+	}
+	if p.recovered > 1 {
+		p.slowdown = slowInterval
+	} else {
+		p.slowdown = p.slowdown * 3 / 4
+	}
 }
 
 // SleepUntil returns early if ctx ends, which the caller must check.

@@ -96,8 +96,8 @@ func (y *relay) noteUndelivered(r *browser.Request) {
 	if r.Kind != browser.Script && r.Kind != browser.Data {
 		return
 	}
-	isOwn := classify.SameHost(y.start, r.URL) || classify.IsLocal(r.URL)
-	isQuery := strings.Contains(r.Header.Get("Accept"), "json") || bytes.Contains(r.Body, []byte(`"query"`))
+	isOwn := classify.SameHost(y.start, r.URL) || classify.IsLocal(r.URL) && r.Kind == browser.Data
+	isQuery := bytes.Contains(r.Body, []byte(`"query"`))
 	name := fmt.Sprintf("%.16s %.120s", r.Method, assetName(y.start, r.URL))
 	y.mu.Lock()
 	defer y.mu.Unlock()

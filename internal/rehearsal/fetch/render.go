@@ -69,11 +69,13 @@ func (v *Variant) open(ctx context.Context, tab browser.Tab, via *relay, visit b
 	s := &Rendering{Page: &browser.Page{}, url: via.start, Data: via.data, Faults: v.Faults}
 	if ctx.Err() == nil {
 		visit.URL, visit.Handler = via.start.String(), via.handle
+		visit.TestBlank = visit.PictureWidth == 0 && (!v.isStable || v.explorer.sawBlank)
 		var err error
 		if s.Page, err = tab.Open(visit); err != nil {
 			v.explorer.fail(ctx, err)
 		}
 	}
+	v.explorer.sawBlank = v.explorer.sawBlank || s.Blank
 	v.Requests += via.requests
 	s.Document = v.Summarize(via.page, via.document)
 	s.url = cmp.Or(resolve(via.start, s.URL), via.start)

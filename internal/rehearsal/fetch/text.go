@@ -2,9 +2,9 @@ package fetch
 
 import (
 	"cmp"
+	"hash/maphash"
 	"strings"
-
-	"github.com/dodona-project/dodona/internal/classify"
+	"unicode/utf8"
 )
 
 const (
@@ -23,11 +23,28 @@ type Text struct {
 	Lines  map[uint32]int // lengths by hash
 }
 
+var textSeed = maphash.MakeSeed()
+
+// singleSpaced trims a line, and collapses its white space. Most lines need no copy for that.
+func singleSpaced(line string) string {
+	line = strings.TrimSpace(line)
+	for i := range len(line) {
+		isRepeated := line[i] == ' ' && line[i-1] == ' '
+		if isRepeated || line[i] < ' ' || line[i] >= utf8.RuneSelf {
+			return strings.Join(strings.Fields(line), " ")
+		}
+	}
+	return line
+}
+
 func textOf(visible string) Text {
 	t := Text{Lines: map[uint32]int{}}
 	for line := range strings.Lines(visible) {
-		line = strings.Join(strings.Fields(line), " ")
-		hash := classify.Hash(line)
+		line = singleSpaced(line)
+		hash := uint32(0)
+		if line != "" {
+			hash = uint32(maphash.String(textSeed, line))
+		}
 		t.Length += len(line)
 		t.Hash += hash
 		t.last = cmp.Or(hash, t.last)
@@ -82,8 +99,8 @@ func (t Text) Without(other Text) Text {
 // linesOf returns the lines of a text that are not blank, with single spaces.
 func linesOf(visible string) (lines []string) {
 	for line := range strings.Lines(visible) {
-		if words := strings.Fields(line); len(words) > 0 && len(lines) < maxQuoted {
-			lines = append(lines, strings.Join(words, " "))
+		if line = singleSpaced(line); line != "" && len(lines) < maxQuoted {
+			lines = append(lines, line)
 		}
 	}
 	return lines

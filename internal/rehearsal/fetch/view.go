@@ -70,6 +70,9 @@ func (v *Variant) Summarize(p *Target, r Response) *View {
 	if w.Succeeded() && IsJSON(w.MediaType) && !w.Truncated {
 		w.Outline = outlineOf(r.Body)
 	}
+	if p.Crawled {
+		return w
+	}
 	rest := bytes.ReplaceAll(r.Body, []byte(r.URL.Host), nil)
 	rest = bytes.ReplaceAll(rest, []byte(p.URL.EscapedPath()), nil)
 	w.Content = Fingerprint{len(rest), crc32.ChecksumIEEE(rest)}

@@ -44,7 +44,8 @@ func lostToEntryPage(stable, canary *fetch.View) *Loss {
 }
 
 // movedToOrdinaryPage tells a page such as /docs/installation from an installer or a login page by its
-// content: it asks for no input, has no return address, and keeps the old page's text or navigation.
+// content: it asks for no input, has no return address, and keeps the old page's text, or its section
+// and navigation.
 func movedToOrdinaryPage(stable, canary *fetch.View) bool {
 	isInnerPage := stable.Requested.Path != "/" && !classify.IsEntryPage(stable.URL) && HasMoved(stable, canary)
 	showsPassword := canary.IsRendered() && canary.Shown.Password
@@ -59,7 +60,9 @@ func movedToOrdinaryPage(stable, canary *fetch.View) bool {
 			kept++
 		}
 	}
-	return stable.Text.IsMostlyIn(canary.Text) || 2*kept >= len(stable.Links)
+	section := discover.TopDirectory(stable.URL.Path)
+	staysInSection := section == discover.TopDirectory(canary.URL.Path) && 2*kept >= len(stable.Links)
+	return staysInSection || stable.Text.IsIn(canary.Text)
 }
 
 // isOtherPage reports whether the canary redirects to a page with content of its own, which need

@@ -165,11 +165,20 @@ func lostSize(stable, canary *fetch.View) *Loss {
 	vanished := stable.Size > 0 && canary.Size == 0
 	// The size of a page says nothing if its scripts render all of it.
 	isShell := canary.Explored && canary.IsShell() && slices.ContainsFunc(canary.Assets, fetch.Asset.IsScript)
-	if isShell && (stable.IsShell() || hasNewScript(stable, canary)) {
+	wasRewritten := stable.HasScripts && canary.Text.Length == 0 && !sharesScript(stable, canary)
+	if isShell && (stable.IsShell() || wasRewritten) {
 		return nil
 	}
 	if !shrank && !vanished || isOtherPage(stable, canary) {
 		return nil
 	}
 	return &Loss{classify.Empty.String(), fmt.Sprintf("returns only %d bytes", canary.Size), fmt.Sprintf("returns %d", stable.Size)}
+}
+
+// sharesScript ignores the hashes in the names of bundles.
+func sharesScript(stable, canary *fetch.View) bool {
+	return slices.ContainsFunc(canary.Assets, func(a fetch.Asset) bool {
+		isSame := func(old fetch.Asset) bool { return discover.Route(old.URL) == discover.Route(a.URL) }
+		return a.IsScript() && slices.ContainsFunc(stable.Assets, isSame)
+	})
 }

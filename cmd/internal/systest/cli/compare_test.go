@@ -112,6 +112,7 @@ func TestCompareDirectories(t *testing.T) {
 		s.Write(version+"/docs/a.js", "1")
 		systest.Must(t, os.Symlink(s.Write(version+".html", "<p>confidential "+version), s.Path(version+"/outside.html")))
 	}
+	s.Write("new/template.html", `<script src="{{ name }}"></script>`)
 	const hostile = "``` @team ![a](https://example.com/a.png) <img src=x>"
 	s.Write("new/about.html", "<p>About us<p>"+html.EscapeString(hostile))
 	args := []string{s.Path("old"), s.Path("new"), "--markdown", s.Path("report.md"), "--report", s.Path("report.html")}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,9 @@ const (
 	// The report has screenshots of the first reportPictures differing pages, and as many changed ones.
 	reportPictures = 10
 	pictureWidth   = 1280
+
+	gcPercent       = 400
+	softMemoryLimit = 160 << 20
 	// progressInterval applies to output that is not a terminal.
 	progressInterval = 10 * time.Second
 )
@@ -191,6 +195,9 @@ func (o *options) launch(ctx context.Context) (browser.Browser, error) {
 
 // rehearse shows its progress on a terminal, and otherwise logs it now and then.
 func rehearse(ctx context.Context, a *cliapp.App, env rehearsal.Options, in *pluginv1.Rehearsal) (found *report.Result, err error) {
+	// A crawl makes much garbage and keeps little, so it collects less often, within a limit.
+	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(softMemoryLimit))
 	var label atomic.Pointer[string]
 	label.Store(new("comparing"))
 	logged := time.Now()

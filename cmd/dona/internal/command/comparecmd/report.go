@@ -56,13 +56,17 @@ func (r *result) writeReport(a *cliapp.App, path string, d document) error {
 }
 
 func (r *result) writeSummary(d document) {
-	if r.Outcome == same {
-		d.title("Nothing broke", r.Old, r.New)
-		d.paragraph(r.summary())
-	} else {
+	switch {
+	case r.Outcome != same:
 		d.title(r.summary(), r.Old, r.New)
+	case len(r.DeadLinks) > 0:
+		d.title("Passed, with "+report.Plural(len(r.DeadLinks), "dead link"), r.Old, r.New)
+	default:
+		d.title("Nothing broke", r.Old, r.New)
 	}
-	if r.Outcome != same && r.Outcome != differs {
+	if r.Outcome == same {
+		d.paragraph(r.summary())
+	} else if r.Outcome != differs {
 		d.list([]string{r.Detail})
 	}
 	d.paragraph(r.totals())

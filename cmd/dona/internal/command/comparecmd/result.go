@@ -100,6 +100,9 @@ func (r *result) summary() string {
 	switch r.Outcome {
 	case same:
 		text := fmt.Sprintf("No difference on %s, compared %s.", report.Plural(int(r.found.Reply.Value), "page"), method)
+		if partly := int(r.found.Reply.Value) - len(r.Working); partly > 0 {
+			text += fmt.Sprintf(" For %s, that covers only the status and the files.", report.Plural(partly, "page"))
+		}
 		if len(r.found.Accepted) > 0 {
 			text += fmt.Sprintf(" Accepted differences on %s were ignored.", report.Plural(len(r.found.Accepted), "page"))
 		}
@@ -126,7 +129,7 @@ func (r *result) totals() string {
 			counts = append(counts, fmt.Sprint(n, " ", what))
 		}
 	}
-	if r.Outcome == same {
+	if r.Outcome == same && len(r.DeadLinks) == 0 {
 		counts = append(counts, "nothing broke")
 	}
 	add(len(r.differencesOf(report.Broken)), "broken")
