@@ -1,0 +1,102 @@
+// Package filetree writes the files of a version from a tar archive or a directory, and computes
+// their digest. Package ship calls it.
+//
+// The same files give the same tree and digest from every source. Owners are dropped, and a mode
+// becomes 0755 or 0644. Nothing is written outside the destination, and memory use does not grow
+// with the number or the size of the files.
+package filetree
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash"
+	"io/fs"
+	"math/bits"
+	"time"
+)
+
+// Limits of a tree.
+const (
+	MaxBytes   = 10 << 30
+	MaxEntries = 1_000_000
+	maxDepth   = 128
+)
+
+const bufferSize = 256 << 10
+
+// ErrNoSpace means that a tree does not fit into Options.Space.
+var ErrNoSpace = errors.New("the disk is full")
+
+// Options control how a tree is written.
+type Options struct {
+	Space        int64 // bytes of the disk that the tree may use
+	OutsideLinks bool  // accept symbolic links that leave the tree
+}
+
+// A Summary describes a tree that has been written.
+type Summary struct {
+	Digest string
+	Files  int
+	Bytes  int64
+}
+
+type kind byte
+
+const (
+	directory  kind = 'd'
+	plainFile  kind = 'f'
+	executable kind = 'x'
+	symlink    kind = 'l'
+)
+
+func fileKind(mode fs.FileMode) kind {
+	if mode&0o100 != 0 {
+		return executable
+	}
+	return plainFile
+}
+
+func (k kind) mode() fs.FileMode {
+	if k == plainFile {
+		return 0o644
+	}
+	return 0o755
+}
+
+// An entry is a directory, a file or a symbolic link.
+type entry struct {
+	name     string // clean, relative and with slashes
+	kind     kind
+	size     int64     // of a file
+	modified time.Time // of a file; not part of the digest
+	target   string    // of a link
+}
+
+// newHash returns the hash of the entry, to which the caller adds a file's content.
+func (e entry) newHash() hash.Hash {
+	h := sha256.New()
+	h.Write([]byte(string(e.kind) + e.name + "\x00" + e.target))
+	return h
+}
+
+// A digest is the sum of the hashes of all entries. Their order differs between archives, and
+// sorting them would take memory.
+type digest [sha256.Size / 8]uint64
+
+func (d *digest) add(h hash.Hash) {
+	sum := h.Sum(nil)
+	var carry uint64
+	for i := range d {
+		d[i], carry = bits.Add64(d[i], binary.LittleEndian.Uint64(sum[8*i:]), carry)
+	}
+}
+
+func (d *digest) String() string {
+	return fmt.Sprintf("%016x%016x%016x%016x", d[3], d[2], d[1], d[0])
+}
+
+func unsupported(name string) error {
+	return fmt.Errorf("%q is not a file, a directory or a link; leave it out", name)
+}
