@@ -37,3 +37,19 @@ func ParseFile(text string) map[string]Assignment {
 	}
 	return variables
 }
+
+// Line returns an assignment from which systemd reads exactly that value.
+func Line(name, value string) string {
+	return name + `="` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `$`, `\$`, "`", "\\`").Replace(value) + "\"\n"
+}
+
+// Without removes every assignment of a variable from a file.
+func Without(text, name string) string {
+	for {
+		a, found := ParseFile(text)[name]
+		if !found {
+			return text
+		}
+		text = text[:a.Start] + text[a.End:]
+	}
+}

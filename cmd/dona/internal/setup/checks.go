@@ -27,6 +27,9 @@ func (p *Plan) preflight(ctx context.Context, r Request) error {
 	if err := p.checkName(ctx); err != nil {
 		return err
 	}
+	if err := p.checkEngine(ctx); err != nil {
+		return err
+	}
 	if dir := "/srv/" + s.Service + "/" + r.Start; r.Start != "" && !m.exists(dir) {
 		return fmt.Errorf("--start %s: copy the application to %s first", r.Start, dir)
 	}

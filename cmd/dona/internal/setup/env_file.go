@@ -38,13 +38,7 @@ func (e envFile) with(name string, words []string) envFile {
 
 // without removes every assignment of a variable.
 func (e envFile) without(name string) envFile {
-	for {
-		start, end, _, found := e.find(name)
-		if !found {
-			return e
-		}
-		e = e[:start] + e[end:]
-	}
+	return envFile(envflags.Without(string(e), name))
 }
 
 // flagValues lists what follows each use of a flag in a variable.
@@ -74,6 +68,5 @@ func (e envFile) replaceFlag(variable string, old flag, replacement ...string) e
 // wordsVariable returns a line of an EnvironmentFile. systemd unquotes the value twice: when it
 // reads the file, and when it splits $NAME into the arguments of a command.
 func wordsVariable(name string, words []string) string {
-	value := strings.NewReplacer(`\`, `\\`, `"`, `\"`, `$`, `\$`, "`", "\\`").Replace(envflags.Join(words))
-	return name + `="` + value + "\"\n"
+	return envflags.Line(name, envflags.Join(words))
 }

@@ -23,12 +23,14 @@ type Machine struct {
 	run    func(ctx context.Context, env []string, command ...string) (stdout string, err error)
 	listen func(address string) (io.Closer, error)
 	lookup func(ctx context.Context, name string) ([]string, error)
+
+	tryBrowser func(context.Context) error
 }
 
 // Open returns this machine, and keeps other runs from changing it until lock is closed.
 func Open() (m *Machine, lock io.Closer, err error) {
 	m = &Machine{
-		root: "/", https: "127.0.0.1:443", run: runCommand, lookup: net.DefaultResolver.LookupHost,
+		root: "/", https: "127.0.0.1:443", run: runCommand, lookup: net.DefaultResolver.LookupHost, tryBrowser: tryBrowser,
 		listen: func(address string) (io.Closer, error) { return net.Listen("tcp", address) },
 	}
 	switch {

@@ -35,6 +35,7 @@ func (p *Plan) planRemoval() error {
 		return m.do(ctx, "systemctl", "stop", service+"@*.service")
 	})
 	unit := applicationUnit(service)
+	p.planDelete(unit + engineDropIn)
 	p.planDelete(unit + flagsDropIn)
 	switch text, err := m.read(unit); {
 	case errors.Is(err, fs.ErrNotExist):

@@ -32,6 +32,8 @@ type Settings struct {
 	ShortLastDrain bool `json:"short_last_drain,omitempty"` // set when a site is first set up
 	Bake           bool `json:"bake,omitempty"`             // likewise
 
+	Containers
+
 	// Only the first site has these, which apply to all.
 	Listen         string   `json:"listen,omitempty"` // plain HTTP, instead of its Domains
 	ACMEURL        string   `json:"acme_url,omitempty"`
@@ -89,7 +91,7 @@ var (
 
 // Validate checks the syntax of the request, except for its domains.
 func (r Request) Validate() error {
-	configuresSite := r.Join != nil || len(r.Command) > 0 || r.Health+r.Start != ""
+	configuresSite := r.Join != nil || len(r.Command) > 0 || r.Health+r.Start+r.Engine+r.Port != ""
 	switch {
 	case r.Remove && (configuresSite || r.configuresFirstMachine()):
 		return errors.New("--remove can be combined only with --dry-run")
@@ -135,12 +137,12 @@ func (s Settings) validate() error {
 			return fmt.Errorf("--trusted-proxy must be an IP address, a CIDR range or only %s, got %q", none, text)
 		}
 	}
-	for _, word := range slices.Concat(s.Command, s.TrustedProxies, []string{s.Health, s.HealthHost, s.ACMEURL, s.ACMEEmail}) {
+	for _, word := range slices.Concat(s.Command, s.ImageCommand, s.TrustedProxies, []string{s.Health, s.HealthHost, s.ACMEURL, s.ACMEEmail}) {
 		if strings.ContainsFunc(word, unicode.IsControl) || !utf8.ValidString(word) {
 			return fmt.Errorf("%q contains a control character or invalid UTF-8", word)
 		}
 	}
-	return nil
+	return s.validateEngine()
 }
 
 func routable(name string) bool {

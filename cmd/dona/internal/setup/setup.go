@@ -148,7 +148,13 @@ func (p *Plan) planApplication() error {
 	if err := p.planFiles([]file{applicationDropIn(s, p.next.First)}); err != nil {
 		return err
 	}
+	if err := p.planEngine(); err != nil {
+		return err
+	}
 	changed := old.Health != s.Health || old.Remote != s.Remote || !slices.Equal(old.Command, s.Command)
+	if old.Engine != "" {
+		changed = changed || old.Port != s.Port || !slices.Equal(old.ImageCommand, s.ImageCommand)
+	}
 	newHost := old.HealthHost != s.HealthHost && s.Health != ""
 	if newHost && p.saved.serves(s.Service) {
 		p.warnf("from its next start, each version gets health checks for the host name %s; add that to the application's allowed hosts", s.HealthHost)

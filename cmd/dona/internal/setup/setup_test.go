@@ -34,6 +34,7 @@ func newMachine(t *testing.T) *fakeMachine {
 	t.Cleanup(proxy.Close)
 	m := &fakeMachine{t: t, failing: map[string]string{"is-active": ""}, outputs: map[string]string{}}
 	m.Machine = Machine{root: t.TempDir(), https: proxy.Listener.Addr().String(), run: m.record}
+	m.tryBrowser = func(ctx context.Context) error { return m.do(ctx, "try the browser") }
 	m.listen = func(address string) (io.Closer, error) {
 		if address == m.busy {
 			return nil, errors.New("address already in use")

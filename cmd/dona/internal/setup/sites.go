@@ -67,7 +67,7 @@ func (s sites) withFirst(service string, anyName bool) sites {
 	others = append(others, Settings{
 		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
 		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Explore: old.Explore, Removed: old.Removed,
-		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake,
+		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake, Containers: old.Containers,
 	})
 	for i := range others {
 		if anyName {
@@ -147,6 +147,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 		if isNew {
 			s.Command, s.Health, s.HealthHost = r.Join.Command, r.Join.Health, r.Join.HealthHost
 			s.ShortLastDrain = r.Join.ShortLastDrain
+			s.Containers = r.Join.Containers
 		}
 	}
 	s.Service, s.Removed, s.Health = r.Service, false, updated(s.Health, r.Health)
@@ -157,7 +158,8 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""
-	if len(r.Command) > 0 {
+	s.Containers = r.resolveContainers(s.Containers)
+	if len(r.Command) > 0 && s.Engine == "" {
 		s.Command = r.Command
 	}
 	if len(s.Command) == 0 {

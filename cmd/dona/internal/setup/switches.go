@@ -40,6 +40,9 @@ func (p *Plan) Notes() (notes []string) {
 	default:
 		note("To release faster, and keep a fallback until visitors have used a new version, add --rehearse %s to RUN_ARGS in %s.", joinFlags([]flag{bakeFlag}), env)
 	}
+	if site.Engine != "" && p.saved.find(site.Service).Engine == "" {
+		note("The unit of %s has the group docker, which is equivalent to root. Its containers do not; never mount %s or Docker's socket in them.", site.Service, stateDir(site.Service))
+	}
 	return notes
 }
 

@@ -53,7 +53,8 @@ func (p *Plan) planApplicationEnv() error {
 	if f.inherited && !slices.Equal(old.Command, site.Command) {
 		f.replaceValue("COMMAND", old.Command)
 	}
-	if own, found := f.text.words("COMMAND"); found && len(p.request.Command) > 0 && !slices.Equal(own, site.Command) {
+	setsCommand := len(p.request.Command) > 0 && site.Engine == ""
+	if own, found := f.text.words("COMMAND"); found && setsCommand && !slices.Equal(own, site.Command) {
 		p.warnf("COMMAND in %s overrides the command; delete that line to use the new one", f.name)
 	}
 	p.planUserFile(f)
@@ -70,6 +71,10 @@ func initialApplicationEnv(s Settings, withCopy bool) string {
 	var args []string
 	if withCopy {
 		args = flagWords(runFlags(Settings{Health: s.Health, HealthHost: s.HealthHost}, Settings{}))
+	}
+	if s.Engine != "" {
+		text += "# More flags of docker run, such as --network, go in CONTAINER_ARGS.\n"
+	} else if withCopy {
 		text += wordsVariable("COMMAND", s.Command)
 	}
 	return text + "# More flags of dona run.\n" + wordsVariable("RUN_ARGS", args) + "# Add the application's own variables below.\n"

@@ -94,7 +94,8 @@ type options struct {
 	enroll              workload.TokenFlags
 	labels              []string
 	release, stopSignal string
-	doneFile            string // only dona run
+	doneFile            string   // only dona run
+	warnings            []string // about its command
 }
 
 func (o *options) addFlags(f *pflag.FlagSet, addressUsage string) {

@@ -62,6 +62,10 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			if err != nil {
 				return err
 			}
+			owned, err := openContainer(cmd.Context(), a, args[0], o.Endpoint.Variant)
+			if err != nil { // not the version's fault, so no crash is reported
+				return cliapp.Failf("REGISTER", "cannot prepare the container: %v", err)
+			}
 			host, port, err := net.SplitHostPort(o.Endpoint.Address)
 			if err != nil {
 				host = strings.Trim(o.Endpoint.Address, "[]")
@@ -94,7 +98,11 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 			if err := o.complete(args[0]); err != nil {
 				return err
 			}
-			if err := o.setCommand(args[1:]); err != nil {
+			command, err := o.chooseCommand(owned, args[1:])
+			if err != nil {
+				return err
+			}
+			if err := o.setCommand(command); err != nil {
 				o.reportMissingCommand(cmd.Context(), a, err)
 				return err
 			}
@@ -131,6 +139,9 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 		return err
 	}
 	defer w.Close()
+	for _, warning := range o.warnings {
+		w.Log.Warn(warning)
+	}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	defer background(ctx, func(ctx context.Context) {

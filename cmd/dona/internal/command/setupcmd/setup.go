@@ -42,9 +42,12 @@ automatic HTTPS, and the user, identity and unit of the application. Run it as r
 COMMAND (default ./start) runs in /srv/SERVICE/VARIANT. Its port is in $PORT, and replaces
 {port} in the arguments. With --domain, you accept the terms of service of the CA.
 
+With --engine docker, each version is an image, and COMMAND replaces the image's command.
+
 You can repeat the command, which remembers its settings. Your own settings in /etc/dona
 override them. With another SERVICE and --domain, it adds a site behind the same proxy.`,
 		Example: `  dona setup web --domain example.com --health /up -- gunicorn --threads 8 -b '0.0.0.0:{port}' app:app
+  dona setup web --domain example.com --health /up --engine docker
   dona setup web --advertise 10.0.0.1 --invite
   dona setup web --join INVITATION --start v2
   dona setup blog --domain blog.example.com -- ./serve
@@ -71,6 +74,8 @@ override them. With another SERVICE and --domain, it adds a site behind the same
 	f.StringVar(&o.Listen, "listen", "", "serve plain HTTP on this IP:PORT instead, behind another web server")
 	f.StringVar(&o.Health, "health", "", "path of the application that must return 2xx or 3xx, or none (default: TCP connect)")
 	f.BoolVar(&o.browser, "browser", false, "open the pages of each new version in Chromium, which you must install first; with false, only follow links")
+	f.StringVar(&o.Engine, "engine", "", "docker runs the images that dona ship installs, and none runs directories (default: none)")
+	f.StringVar(&o.Port, "port", "", "HTTP port inside the container, or none (default: the only one that the image exposes)")
 	f.StringVar(&o.ACMEURL, "acme-url", "", "ACME directory of the CA (default: Let's Encrypt)")
 	f.StringVar(&o.ACMEEmail, "acme-email", "", "contact address for the CA, or none")
 	f.BoolVar(&o.AccessLog, "access-log", false, "log every request to the journal of dona-proxy")
@@ -88,7 +93,7 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 	flags.Visit(func(f *pflag.Flag) {
 		if value := f.Value.String(); value == "" || value == "[]" { // usually an unset shell variable
 			err = fmt.Errorf("--%s must not be empty", f.Name)
-			if slices.Contains([]string{"health", "acme-email", "trusted-proxy"}, f.Name) {
+			if slices.Contains([]string{"health", "acme-email", "trusted-proxy", "engine", "port"}, f.Name) {
 				err = fmt.Errorf("%w; to clear it, specify none", err)
 			}
 		} else if f.Name == "host" || f.Name == "identity" {
@@ -178,6 +183,9 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 	if r.Invitation, err = plan.Invite(ctx); err != nil {
 		return cliapp.Failf("SETUP", "create the invitation: %v", err)
 	}
+	if plan.Settings.Engine != "" {
+		return a.PrintResult(r, fmt.Sprintf(imageInvitationText, o.Service, r.Invitation))
+	}
 	return a.PrintResult(r, fmt.Sprintf(invitationText, o.Service, r.Invitation))
 }
 
@@ -189,19 +197,28 @@ this within an hour. The invitation is secret, and works once.
 
 If you have edited /etc/dona/%[1]s.env, omit --start, and repeat those edits there first.`
 
+const imageInvitationText = `
+On the new machine, install the package and Docker, and run this within an hour. The invitation is
+secret, and works once.
+
+  dona setup %[1]s --join %[2]s
+
+Repeat your edits of /etc/dona/%[1]s.env there, and start the current version with dona ship --variant.`
+
 const removedText = `
 %[1]s is removed from this machine. Its user, /srv/%[1]s, /var/lib/%[1]s and /etc/dona/%[1]s.env are kept.
 To serve it again, run dona setup %[1]s, and start its last version.
 Once no machine runs it, dona service delete %[1]s deletes its rollouts and flags.`
 
-const releaseText = `
-This machine is ready to serve %[2]s.
+const readyText = `
+This machine is ready to serve %s.
+`
 
+const manualText = `
 To release a version, copy it to /srv/%[1]s/VERSION, and run:
   systemctl enable --now %[1]s@VERSION`
 
 const hostText = `
-  dona rollout watch %[1]s --variant VERSION
 %[4]s
 To add a machine:
   dona setup %[1]s --advertise %[2]s --invite
@@ -218,9 +235,22 @@ To open each version's pages in a browser before visitors do, install chromium-h
   dona setup %s --browser
 `
 
+func releaseSteps(s setup.Settings) string {
+	ship, manual := "\n  dona ship "+s.Service, fmt.Sprintf(manualText, s.Service)
+	if s.Joined() {
+		ship += " --variant VERSION"
+	} else {
+		manual += "\n  dona rollout watch " + s.Service + " --variant VERSION"
+	}
+	if s.Engine != "" {
+		return "\nTo release an image, run:" + ship + " --image IMAGE"
+	}
+	return manual + "\n\nOr do all of that with one command:" + ship + " DIRECTORY"
+}
+
 func nextSteps(s setup.Settings) string {
 	if s.Joined() {
-		return fmt.Sprintf(releaseText, s.Service, s.Service+" through "+s.Remote)
+		return fmt.Sprintf(readyText, s.Service+" through "+s.Remote) + releaseSteps(s)
 	}
 	site, address := "http://"+s.Listen, cmp.Or(s.Advertise, "ADDRESS")
 	switch {
@@ -229,7 +259,7 @@ func nextSteps(s setup.Settings) string {
 	case len(s.Domains) > 0:
 		site = s.Domains[0] + " on " + site
 	}
-	text := fmt.Sprintf(releaseText, s.Service, site)
+	text := fmt.Sprintf(readyText, site) + releaseSteps(s)
 	advice := ""
 	if s.Explore != explore.Browser {
 		advice = fmt.Sprintf(browserText, s.Service)

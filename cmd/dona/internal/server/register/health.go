@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	startupInterval = 100 * time.Millisecond
-	slowStartup     = 3 * time.Second // from then on, the host is told why the check fails
-	recoveryPasses  = 2
-	maxHealthBody   = 64 << 10
+	startupInterval  = 100 * time.Millisecond
+	slowStartup      = 3 * time.Second  // from then on, the host is told why the check fails
+	firstPageTimeout = 15 * time.Second // a home page can be slower than a health path
+	recoveryPasses   = 2
+	maxHealthBody    = 64 << 10
 )
 
 // Health configures the application's health check.
@@ -31,6 +32,7 @@ type Health struct {
 	Failures int // consecutive failures that make the application unhealthy
 
 	onHTTPSRedirect func() // may be nil
+	anyResponse     bool   // every status is healthy
 }
 
 // healthChange is a new state of the application.
@@ -85,6 +87,9 @@ func (h Health) probe(ctx context.Context, address string) error {
 		return err
 	}
 	defer resp.Body.Close()
+	if h.anyResponse {
+		return nil
+	}
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxHealthBody))
 	if resp.StatusCode < 200 || resp.StatusCode > 399 {
 		return fmt.Errorf("GET %s returned status %d", req.URL.EscapedPath(), resp.StatusCode)
@@ -143,6 +148,11 @@ func (s *supervisor) watchHealth(ctx context.Context, changes chan<- healthChang
 // advertised address is wrong.
 func (s *supervisor) awaitStartup(ctx context.Context, report func(healthChange)) bool {
 	h, address := s.Health, s.Endpoint.Address
+	if s.AwaitHTTP && h.URL == "" {
+		h.URL = "http://" + address + "/"
+		h.Timeout = max(h.Timeout, firstPageTimeout)
+		h.anyResponse = true
+	}
 	// Sending X-Forwarded-Proto instead would fail applications that pass only through the redirect.
 	h.onHTTPSRedirect = sync.OnceFunc(func() {
 		s.Log.Warn("the health check gets only a redirect to HTTPS, which counts as healthy; exempt its path from that redirect")

@@ -55,6 +55,14 @@ type Config struct {
 	// LastDrainTimeout limits a drain while no other endpoint can serve. Optional.
 	LastDrainTimeout time.Duration
 
+	// AwaitHTTP requires an HTTP response at startup, even without a health URL. A container engine
+	// accepts connections before the application does.
+	AwaitHTTP bool
+
+	// Terminate stops an application that is not a process of Command. If it fails, Command gets
+	// StopSignal. Optional.
+	Terminate func(context.Context) error
+
 	// Ready is called once, when the application is healthy and either a host has accepted it
 	// or none has done so for readyWithoutHost. Optional.
 	Ready func()
@@ -316,6 +324,26 @@ func (s *supervisor) deregister(ctx context.Context, registrations ...*dona.Regi
 	}
 }
 
+// terminate asks the application to exit, without waiting. The returned function ends the attempt.
+func (s *supervisor) terminate() (abandon func()) {
+	if s.Terminate == nil {
+		s.child.Terminate(s.StopSignal)
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var attempt sync.WaitGroup
+	attempt.Go(func() {
+		if err := s.Terminate(ctx); err != nil && ctx.Err() == nil {
+			s.Log.Warn("cannot stop the application; signaling the command instead", "error", err)
+			s.child.Terminate(s.StopSignal)
+		}
+	})
+	return func() {
+		cancel()
+		attempt.Wait()
+	}
+}
+
 // stopChild waits for the whole process group, because a wrapper script can exit
 // while the server that it started is still shutting down.
 func (s *supervisor) stopChild() {
@@ -324,7 +352,8 @@ func (s *supervisor) stopChild() {
 		return
 	}
 	s.Log.Info("stopping the command; signal again to kill it", "timeout", s.StopTimeout)
-	s.child.Terminate(s.StopSignal)
+	abandon := s.terminate()
+	defer abandon()
 	timeout := time.After(s.StopTimeout)
 	for !s.child.Gone() {
 		select {

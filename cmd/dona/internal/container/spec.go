@@ -1,0 +1,155 @@
+package container
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
+)
+
+// The variables that configure a container.
+const (
+	ArgsVariable    = "CONTAINER_ARGS"
+	CommandVariable = "CONTAINER_COMMAND"
+	PortVariable    = "CONTAINER_PORT"
+
+	// NamesVariable is set by the unit of a site with an engine. It names a file that lists the
+	// variables of the settings files, which only root can read.
+	NamesVariable = "DONA_CONTAINER_VARIABLES"
+
+	forwardedIPs = "FORWARDED_ALLOW_IPS"
+)
+
+// IsOwnVariable reports whether a variable configures Dodona, and not the application.
+func IsOwnVariable(name string) bool {
+	own := []string{"COMMAND", "RUN_ARGS", "PORT", ArgsVariable, CommandVariable, PortVariable}
+	return strings.HasPrefix(name, "DONA_") || slices.Contains(own, name)
+}
+
+// A Spec describes the containers of one version. The caller runs their commands with the
+// version's variables in the environment.
+type Spec struct {
+	image   string
+	port    string
+	flags   []string
+	command []string
+}
+
+// NewSpec combines an image with the variables of its version.
+func (e Engine) NewSpec(ctx context.Context, service string, image *Image, variables map[string]string) (*Spec, error) {
+	port, err := choosePort(service, image, variables[PortVariable])
+	if err != nil {
+		return nil, err
+	}
+	command, err := envflags.Split(strings.ReplaceAll(variables[CommandVariable], "{port}", port))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", CommandVariable, err)
+	}
+	args, err := envflags.Split(variables[ArgsVariable])
+	if err := cmp.Or(err, checkArgs(service, args)); err != nil {
+		return nil, fmt.Errorf("%s: %w", ArgsVariable, err)
+	}
+	gateways, err := e.gateways(ctx, args)
+	if err != nil {
+		return nil, err
+	}
+	flags := []string{"--rm", "--init", "--pull", "never", "-e", "PORT=" + port}
+	if _, set := variables[forwardedIPs]; !set && gateways != "" {
+		flags = append(flags, "-e", forwardedIPs+"="+gateways)
+	}
+	for _, name := range slices.Sorted(maps.Keys(variables)) {
+		if !IsOwnVariable(name) {
+			flags = append(flags, "-e", name)
+		}
+	}
+	return &Spec{image: image.ID, port: port, flags: append(flags, args...), command: command}, nil
+}
+
+// IsPort reports whether text is a port number.
+func IsPort(text string) bool {
+	port, err := strconv.ParseUint(text, 10, 16)
+	return err == nil && port > 0
+}
+
+func choosePort(service string, image *Image, configured string) (string, error) {
+	switch {
+	case IsPort(configured):
+		return configured, nil
+	case configured != "":
+		return "", fmt.Errorf("%s must be between 1 and 65535, got %q", PortVariable, configured)
+	case len(image.Ports) == 1:
+		return image.Ports[0], nil
+	}
+	exposed := cmp.Or(strings.Join(image.Ports, " and "), "no TCP port")
+	return "", fmt.Errorf("the image exposes %s; specify its HTTP port with: dona setup %s --port PORT", exposed, service)
+}
+
+// checkArgs rejects the flags that would take the container's port or lifetime from Dodona, or
+// give it the site's identity.
+func checkArgs(service string, args []string) error {
+	for _, flag := range []string{"-p", "--publish", "-P", "--publish-all", "-d", "--detach", "--name", "--restart"} {
+		if len(flagValues(args, flag)) > 0 {
+			return fmt.Errorf("remove %s, because Dodona names, publishes and restarts the container", flag)
+		}
+	}
+	if names := networks(args); slices.Contains(names, "host") || slices.Contains(names, "none") {
+		return errors.New("the networks host and none cannot publish a port; use a bridge network")
+	}
+	state := "/var/lib/" + service
+	for _, source := range mountSources(args) {
+		if path.Clean(source) == state {
+			return fmt.Errorf("%s has the site's identity; mount a volume or a subdirectory instead", state)
+		}
+	}
+	return nil
+}
+
+// gateways returns the addresses from which the container gets this machine's requests.
+func (e Engine) gateways(ctx context.Context, args []string) (string, error) {
+	inspect := []string{"network", "inspect", "--format", "{{range .IPAM.Config}}{{.Subnet}},{{.Gateway}} {{end}}", "--"}
+	out, err := e(ctx, append(inspect, networks(args)...)...)
+	var addresses []string
+	for _, pair := range strings.Fields(out) {
+		subnet, gateway, _ := strings.Cut(pair, ",")
+		if prefix, err := netip.ParsePrefix(subnet); err == nil { // a new engine omits the default gateway
+			addresses = append(addresses, cmp.Or(gateway, prefix.Masked().Addr().Next().String()))
+		}
+	}
+	return strings.Join(addresses, ","), err
+}
+
+// Serve returns the command that runs the application, and publishes it only at address, an IP:PORT.
+func (s *Spec) Serve(name, address string) []string {
+	return slices.Concat([]string{Docker, "run", "--name", name, "-p", address + ":" + s.port}, s.flags, []string{s.image}, s.command)
+}
+
+var plainCommand = regexp.MustCompile(`^[\w./][\w./-]*( +[\w@%+=:,./-]+)*$`)
+
+// Task returns the command that runs a shell command in place of the image's entry point. Plain
+// words run without a shell, which some images lack.
+func (s *Spec) Task(name, command string) []string {
+	words := []string{"/bin/sh", "-c", command}
+	if plainCommand.MatchString(command) {
+		words = strings.Fields(command)
+	}
+	return slices.Concat([]string{Docker, "run", "--name", name}, s.flags, []string{"--entrypoint", words[0], s.image}, words[1:])
+}
+
+// Check creates a container without starting it, so that an error of the engine is not mistaken for
+// a crash of the version.
+func (e Engine) Check(ctx context.Context, s *Spec, name string) error {
+	if err := e.Remove(ctx, name); err != nil {
+		return err
+	}
+	_, err := e(ctx, slices.Concat([]string{"create", "--name", name}, s.flags, []string{s.image}, s.command)...)
+	return cmp.Or(err, e.Remove(context.WithoutCancel(ctx), name))
+}
