@@ -41,6 +41,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/rolloutcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/servicecmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/setupcmd"
+	"github.com/dodona-project/dodona/cmd/dona/internal/command/shipcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/storecmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/svidcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/tokencmd"
@@ -84,6 +85,7 @@ func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),
 		rolloutcmd.Commands(a), servicecmd.Commands(a), tokencmd.Commands(a))...)
+	root.AddCommand(shipcmd.Command(a, shipcmd.Borrowed{Watch: rolloutcmd.WatchVariant, PrepareApply: applycmd.Prepare}))
 	root.Example = rootExample
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true

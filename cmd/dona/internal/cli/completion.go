@@ -109,7 +109,7 @@ func addCompletions(a *cliapp.App, cmd *cobra.Command) {
 	flag := func(f *pflag.Flag) {
 		complete := flagCompleter(a, cmd.Name(), f.Name).complete
 		switch f.Name {
-		case "file", "analysis-file", "dona-host", "tls-cert", "tls-key", "upstream-ca", "access-log":
+		case "file", "env-file", "analysis-file", "dona-host", "tls-cert", "tls-key", "upstream-ca", "access-log":
 			complete = completeFiles
 		case "data-dir", "plugin-dir", "cache-dir":
 			complete = completeDirectories

@@ -8,7 +8,7 @@ type helpGroup struct{ title, names string }
 // commandGroups divides long lists of subcommands.
 var commandGroups = map[string][]helpGroup{
 	"dona": {
-		{"Release", "run proxy rollout compare status ui setup register demo"},
+		{"Release", "run proxy rollout compare status ui setup ship register demo"},
 		{"Feature flags", "flag segment explain bucket"},
 		{"Proxy pools", "pool"},
 		{"Configure services", "apply diff validate export policy ingress share xds services service"},
@@ -66,8 +66,14 @@ var flagGroups = map[string][]helpGroup{
 	},
 	"dona setup": {
 		{"Site", "domain health browser start remove dry-run"},
+		{"Containers", "engine port"},
 		{"Proxy, for all sites", "listen access-log trusted-proxy acme-url acme-email"},
 		{"More machines", "advertise invite join"},
+	},
+	"dona ship": {
+		{"Version", "image pull env-file variant back"},
+		{"Release", "file before skip-checks no-fallback"},
+		{"Waiting", "exit-on-approval max-wait"},
 	},
 	"dona rollout start": {
 		{"Rollout", "canary stable watch supersede retry dry-run run"},

@@ -22,6 +22,11 @@ func (c *Conn) Status(service string) (*donav1.StatusReply, error) {
 	return Call(c, "status of "+service, c.Control.GetStatus, &donav1.GetStatusRequest{Service: service})
 }
 
+// WaitExpired returns the error of a watch that has reached its --max-wait.
+func WaitExpired(service string, maxWait time.Duration) error {
+	return &Error{Exit: ExitWaitExpired, Kind: "WAIT_EXPIRED", Message: fmt.Sprintf("%s: no result within %s; the rollout is not affected", service, maxWait)}
+}
+
 // reconnectTimeout is how long a watch waits for an unavailable host. Tests shorten it.
 var reconnectTimeout = 30 * time.Second
 

@@ -59,7 +59,7 @@ Exit codes: 0 promoted, 1 rolled back or aborted, 7 superseded (1 without
 				err = a.WithHost(ctx, func(c *cliapp.Conn) error { return w.watchRollout(c, args[0], "", 0) })
 			}
 			if errors.Is(err, context.Canceled) && cmd.Context().Err() == nil {
-				return &cliapp.Error{Exit: cliapp.ExitWaitExpired, Kind: "WAIT_EXPIRED", Message: fmt.Sprintf("%s: no result within %s; the rollout is not affected", args[0], maxWait)}
+				return cliapp.WaitExpired(args[0], maxWait)
 			}
 			return err
 		},
@@ -82,6 +82,11 @@ func watchLatest(a *cliapp.App, c *cliapp.Conn, service string, stepDuration tim
 // unknown.
 func Watch(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.Duration) error {
 	return (&watcher{App: a}).watchRollout(c, service, id, stepDuration)
+}
+
+// WatchVariant prints the progress of a variant until it has a result, and fails unless it was promoted.
+func WatchVariant(ctx context.Context, a *cliapp.App, service, variant string, exitOnApproval bool) error {
+	return (&watcher{App: a, exitOnApproval: exitOnApproval}).watchVariant(ctx, service, variant)
 }
 
 func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration time.Duration) error {

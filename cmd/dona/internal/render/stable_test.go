@@ -1,4 +1,4 @@
-package servicecmd
+package render
 
 import (
 	"testing"
@@ -23,7 +23,7 @@ func TestStableVariant(t *testing.T) {
 		if err := prototext.Unmarshal([]byte(status), &reply); err != nil {
 			t.Fatal(err)
 		}
-		if got := stableVariant(&reply); got != want {
+		if got := StableVariant(&reply); got != want {
 			t.Errorf("%s: got %q, want %q", status, got, want)
 		}
 	}

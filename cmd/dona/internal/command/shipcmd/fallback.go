@@ -1,0 +1,76 @@
+package shipcmd
+
+import (
+	"context"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	noFallbackReason = "dona ship --no-fallback"
+	allTraffic       = 10_000 // basis points
+)
+
+// declareNoFallback keeps requests from the fallback from the moment of the promotion, even if this
+// command has been interrupted by then.
+func (r *release) declareNoFallback() error {
+	if !r.noFallback {
+		return nil
+	}
+	err := r.control("accept", &donav1.ControlRolloutRequest{
+		Action: donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE, Variant: r.name,
+		Differences: []string{comparison.Migration}, Reason: noFallbackReason,
+	})
+	if isPremature(err) { // its rollout has another gate, which does not bake, or is being rolled back
+		return nil
+	}
+	return err
+}
+
+// stopFallbacks stops this machine's old versions itself, because the host keeps a standby for its
+// full time unless the service bakes. The weights then end the bake for the other machines.
+func (r *release) stopFallbacks(ctx context.Context) error {
+	if !r.noFallback {
+		return nil
+	}
+	names, err := r.site.Versions()
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := r.stopIfReplaced(ctx, name); err != nil {
+			return err
+		}
+	}
+	if stable, err := r.stable(); err != nil || stable != r.name {
+		return err // the weights would undo a later release
+	}
+	shares := []*donav1.VariantShare{{Variant: r.name, BasisPoints: allTraffic}}
+	request := &donav1.SetWeightsRequest{Service: r.service, Shares: shares, Reason: noFallbackReason}
+	_, err = cliapp.Call(r.conn, "weights of "+r.service, r.conn.Control.SetWeights, request)
+	if isPremature(err) {
+		r.app.Warnf("old versions keep running on any added machines: %v", err)
+		return nil
+	}
+	return err
+}
+
+func (r *release) stopIfReplaced(ctx context.Context, name string) error {
+	if used, err := r.site.InUse(ctx, name); err != nil || !used {
+		return err
+	}
+	if err := r.readHistory(); err != nil || r.history.Stable != r.name {
+		return err
+	}
+	v, err := r.status(name)
+	if err != nil {
+		return err
+	}
+	if standing := r.history.Standing(v); standing != ship.Replaced && standing != ship.Rejected {
+		return nil
+	}
+	return r.step("stop "+r.site.Unit(name), func() error { return r.site.Stop(ctx, name) })
+}

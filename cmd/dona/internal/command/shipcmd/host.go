@@ -1,0 +1,84 @@
+package shipcmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// selectHost ignores the caller's variables, which may be for another cluster. An added machine has
+// only the site's identity, which can read the status of a variant and control nothing.
+func (r *release) selectHost() {
+	getenv := r.app.Getenv
+	r.app.Getenv = func(name string) string {
+		if strings.HasPrefix(name, "DONA_") || name == "SPIFFE_ENDPOINT_SOCKET" {
+			return ""
+		}
+		return getenv(name)
+	}
+	if r.site.Joined() {
+		r.app.Host, r.app.Identity = r.site.Access()
+	}
+}
+
+func (r *release) status(name string) (status *donav1.VariantStatus, err error) {
+	err = r.conn.WatchVariant(r.service, name, func(v *donav1.VariantStatus) (bool, error) {
+		status = v
+		return true, nil
+	})
+	return status, err
+}
+
+func (r *release) readHistory() error {
+	stable, err := r.stable()
+	if err == nil {
+		r.history = ship.History{Stable: stable, Status: r.status}
+	}
+	return err
+}
+
+func (r *release) stable() (string, error) {
+	if !r.site.Joined() {
+		reply, err := r.conn.StatusIfExists(r.service)
+		return render.StableVariant(reply), err
+	}
+	names, err := r.site.Versions()
+	if err != nil {
+		return "", err
+	}
+	lastStep := "" // a stable version whose canary has all traffic
+	for _, name := range names {
+		switch v, err := r.status(name); {
+		case err != nil:
+			return "", err
+		case v.GetState() == donav1.VariantStatus_STATE_SERVING:
+			return name, nil
+		case v.GetState() == donav1.VariantStatus_STATE_HELD && v.GetOutcome() == donav1.VariantStatus_OUTCOME_PROMOTED:
+			lastStep = name
+		}
+	}
+	return lastStep, nil
+}
+
+func (r *release) control(operation string, request *donav1.ControlRolloutRequest) error {
+	request.Service = r.service
+	_, err := cliapp.Call(r.conn, operation+" "+r.service, r.conn.Control.ControlRollout, request)
+	return err
+}
+
+// isPremature reports whether the host rejected a call because of the rollout's current state.
+func isPremature(err error) bool { return cliapp.HasKind(err, "FAILED_PRECONDITION") }
+
+func inProgress(rollout *donav1.RolloutStatus) bool {
+	return rollout != nil && !render.Ended(rollout.GetState())
+}
+
+func hasEndpoint(reply *donav1.StatusReply, name string) bool {
+	return slices.ContainsFunc(reply.GetConfig().GetEndpoints(), func(e *donav1.Endpoint) bool {
+		return e.GetVariant() == name && e.GetLbWeight() > 0
+	})
+}

@@ -1,0 +1,250 @@
+package shipcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
+	"github.com/dodona-project/dodona/internal/backoff"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	pollInterval = 100 * time.Millisecond
+
+	// hostPatience is how long the host may take to act on a start or a crash.
+	hostPatience = 30 * time.Second
+)
+
+// withinMaxWait cancels do after --max-wait. The host would report a deadline as a failure.
+func (r *release) withinMaxWait(ctx context.Context, do func(context.Context) error) error {
+	limited, expire := context.WithCancel(ctx)
+	defer expire()
+	if r.maxWait > 0 {
+		defer time.AfterFunc(r.maxWait, expire).Stop()
+	}
+	err := do(limited)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return cliapp.WaitExpired(r.service, r.maxWait)
+	}
+	return err
+}
+
+// awaitHost polls until done returns true or an error, for at most hostPatience.
+func awaitHost(ctx context.Context, done func() (bool, error)) (bool, error) {
+	for deadline := time.Now().Add(hostPatience); ; {
+		if ok, err := done(); ok || err != nil || time.Now().After(deadline) {
+			return ok, err
+		}
+		if err := backoff.Sleep(ctx, pollInterval); err != nil {
+			return false, err
+		}
+	}
+}
+
+func (r *release) startAndWatch(ctx context.Context) error {
+	if r.site.Joined() {
+		return r.startAndAwaitHealth(ctx)
+	}
+	start := r.startCanary
+	if r.standing == ship.Serving {
+		start = r.startAndAwaitHealth
+	}
+	if err := start(ctx); err != nil {
+		return err
+	}
+	if err := r.watch(ctx); err != nil {
+		return err
+	}
+	return r.confirmServing(ctx)
+}
+
+func (r *release) start(ctx context.Context) (<-chan error, error) {
+	r.note("start " + r.site.Unit(r.name))
+	return r.site.Start(ctx, r.name)
+}
+
+// startAndAwaitHealth starts a version whose rollout this command does not follow.
+func (r *release) startAndAwaitHealth(ctx context.Context) error {
+	started, err := r.start(ctx)
+	if err != nil {
+		return err
+	}
+	r.unlock()
+	if err := r.app.Busy("waiting for the health check", func() error { return <-started }); err != nil {
+		return r.failedStart(ctx)
+	}
+	return nil
+}
+
+// startCanary keeps the lock until the host knows the version, so that releases supersede each
+// other in the order in which they were installed.
+func (r *release) startCanary(ctx context.Context) error {
+	defer r.unlock()
+	started, err := r.start(ctx)
+	if err != nil {
+		return err
+	}
+	for {
+		select {
+		case err := <-started:
+			if err != nil {
+				return r.awaitCrashReport(ctx)
+			}
+			return nil
+		case <-time.After(pollInterval):
+		}
+		v, err := r.status(r.name)
+		if err != nil || v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT || isStarting(v) {
+			return err
+		}
+	}
+}
+
+func isStarting(v *donav1.VariantStatus) bool {
+	return strings.Contains(v.GetReason(), "is not healthy yet")
+}
+
+// awaitCrashReport fails if the host will give no verdict on a unit that has failed, as when dona
+// run rejects its own flags.
+func (r *release) awaitCrashReport(ctx context.Context) error {
+	reported, err := awaitHost(ctx, func() (bool, error) {
+		v, err := r.status(r.name)
+		return v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT || v.GetOutcome() != donav1.VariantStatus_OUTCOME_UNSPECIFIED, err
+	})
+	if reported || err != nil {
+		return err
+	}
+	return errors.Join(r.failedStart(ctx), r.site.Stop(ctx, r.name))
+}
+
+func (r *release) failedStart(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	r.printLastLines(ctx)
+	return fmt.Errorf("%s did not start; see journalctl -u %s", r.name, r.site.Unit(r.name))
+}
+
+func (r *release) printLastLines(ctx context.Context) {
+	lines, err := r.site.LastLines(ctx, r.name)
+	if err != nil {
+		r.app.Warnf("cannot read the log of %s: %v", r.name, err)
+	}
+	if len(lines) > 0 {
+		r.note("the last lines of " + r.site.Unit(r.name) + ":")
+	}
+	for _, line := range lines {
+		r.quote(line)
+	}
+}
+
+// watch prints the progress of the version, and fails unless it is promoted.
+func (r *release) watch(ctx context.Context) error {
+	watching, stop := context.WithCancel(ctx)
+	var promoter sync.WaitGroup
+	var promoteErr error
+	if r.skipChecks != "" {
+		promoter.Go(func() {
+			if promoteErr = r.promoteWhenHealthy(watching); promoteErr != nil {
+				stop()
+			}
+		})
+	}
+	err := r.Watch(watching, r.app, r.service, r.name, r.exitOnApproval && r.skipChecks == "")
+	stop()
+	promoter.Wait()
+	r.app.Screen.Keep()
+	switch {
+	case errors.Is(err, context.Canceled):
+		return cmp.Or(promoteErr, err)
+	case cliapp.HasKind(err, "ENDED"):
+		r.afterRejection(ctx)
+	}
+	return err
+}
+
+func (r *release) promoteWhenHealthy(ctx context.Context) error {
+	for {
+		v, err := r.status(r.name)
+		if err != nil {
+			return err
+		}
+		if v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT {
+			err := r.control("promote", &donav1.ControlRolloutRequest{Action: donav1.ControlRolloutRequest_ACTION_PROMOTE_ALL, Reason: r.skipChecks})
+			if !isPremature(err) {
+				return err
+			}
+		}
+		if err := backoff.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// afterRejection shows why a version crashed or never became healthy. It stops a first version,
+// which systemd would otherwise restart forever.
+func (r *release) afterRejection(ctx context.Context) {
+	v, err := r.status(r.name)
+	neverHealthy := strings.Contains(v.GetReason(), "health check")
+	if v.GetRollout().GetCanaryCrashes() > 0 || neverHealthy || ship.FailedAsFirst(v) {
+		r.printLastLines(ctx)
+	}
+	if ship.FailedAsFirst(v) {
+		err = r.site.Stop(ctx, r.name)
+	}
+	if err != nil {
+		r.app.Warnf("%v", err)
+	}
+}
+
+// repeatVerdict fails with the reason for which the version was rejected before.
+func (r *release) repeatVerdict(ctx context.Context) error {
+	r.unlock()
+	v, err := r.status(r.name)
+	if err != nil {
+		return err
+	}
+	r.note(r.name + " was rejected before; " + render.GoBack(v))
+	r.afterRejection(ctx)
+	if r.app.JSON {
+		if err := r.app.PrintProto(v); err != nil {
+			return err
+		}
+	}
+	return cliapp.Failf("ENDED", "%s: %s was not released: %s", r.service, r.name, render.RejectionCause(v))
+}
+
+// confirmServing checks the present, because a watch also succeeds for a promotion in the past.
+func (r *release) confirmServing(ctx context.Context) error {
+	var reply *donav1.StatusReply
+	healthy, err := awaitHost(ctx, func() (_ bool, err error) {
+		reply, err = r.conn.Status(r.service)
+		return hasEndpoint(reply, r.name), err
+	})
+	if err != nil {
+		return err
+	}
+	switch v, err := r.status(r.name); {
+	case err != nil:
+		return err
+	case render.Rejected(v):
+		return r.repeatVerdict(ctx)
+	case v.GetState() != donav1.VariantStatus_STATE_SERVING:
+		return &cliapp.Error{Exit: cliapp.ExitSuperseded, Kind: "SUPERSEDED", Message: fmt.Sprintf("%s: %s no longer serves: %s", r.service, r.name, v.GetReason())}
+	case !healthy:
+		r.printLastLines(ctx)
+		return fmt.Errorf("%s is the stable version, but is not healthy; see dona status %s", r.name, r.service)
+	}
+	if rollout := reply.GetRollout(); inProgress(rollout) {
+		r.app.Warnf("%s is rolling out, and may replace %s; to prevent that, run: dona rollout abort %s", rollout.GetCanaryVariant(), r.name, r.service)
+	}
+	return nil
+}

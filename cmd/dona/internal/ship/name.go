@@ -1,0 +1,176 @@
+package ship
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/filetree"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const nameLength = 12
+
+// A History is what the host knows about a site's versions.
+type History struct {
+	Stable string // empty before the first release
+	Status func(name string) (*donav1.VariantStatus, error)
+}
+
+// A Standing is what starting a version would lead to.
+type Standing int
+
+// The standings.
+const (
+	Unknown  Standing = iota // it has never run, and would get a rollout
+	Pending                  // it has or awaits its rollout
+	Serving                  // it has traffic
+	Rejected                 // it is quarantined or was aborted, and would exit
+	Replaced                 // it would get no rollout
+)
+
+// Standing classifies the status of a version.
+func (h History) Standing(v *donav1.VariantStatus) Standing {
+	switch state := v.GetState(); {
+	case state == donav1.VariantStatus_STATE_UNKNOWN:
+		return Unknown
+	case state == donav1.VariantStatus_STATE_SERVING, v.GetVariant() == h.Stable:
+		return Serving
+	case state == donav1.VariantStatus_STATE_QUARANTINED, v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED:
+		return Rejected
+	case state == donav1.VariantStatus_STATE_RETIRED:
+		return Replaced
+	case v.GetOutcome() == donav1.VariantStatus_OUTCOME_UNSPECIFIED, FailedAsFirst(v):
+		return Pending
+	}
+	return Replaced
+}
+
+// FailedAsFirst reports whether a version crashed while its service had no other. The host does
+// not quarantine it then.
+func FailedAsFirst(v *donav1.VariantStatus) bool {
+	return v.GetState() == donav1.VariantStatus_STATE_HELD && strings.HasPrefix(v.GetReason(), "it crashed at startup")
+}
+
+// ChooseName checks the name that the user has chosen, or derives one if that is empty. The
+// standing is never Replaced.
+func (d *Draft) ChooseName(ctx context.Context, chosen string, h History) (string, Standing, error) {
+	if chosen != "" {
+		standing, err := d.checkChosenName(ctx, chosen, h)
+		return chosen, standing, err
+	}
+	fingerprint, err := d.fingerprint()
+	if err != nil {
+		return "", 0, err
+	}
+	for attempt := 1; ; attempt++ {
+		name := fingerprint[:nameLength]
+		if attempt > 1 {
+			name += fmt.Sprint("-", attempt)
+		}
+		status, err := h.Status(name)
+		if err != nil {
+			return "", 0, err
+		}
+		standing := h.Standing(status)
+		if standing == Replaced {
+			continue
+		}
+		conflict, err := d.conflict(ctx, name)
+		if err != nil || conflict == "" || standing == Rejected {
+			return name, standing, err
+		}
+		d.site.warnf("%s, so this version gets another name", conflict)
+	}
+}
+
+func (d *Draft) checkChosenName(ctx context.Context, name string, h History) (Standing, error) {
+	const advice = "choose another --variant"
+	s := d.site
+	conflict, err := d.conflict(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	if conflict != "" {
+		return 0, fmt.Errorf("%s; %s", conflict, advice)
+	}
+	status, err := h.Status(name)
+	if err != nil {
+		return 0, err
+	}
+	standing := h.Standing(status)
+	switch {
+	case standing == Replaced:
+		return 0, fmt.Errorf("%s has been replaced; %s, or return to it with: dona ship %s --back=%[1]s", name, advice, s.Service)
+	case standing == Serving && !s.Joined() && !exists(s.recordFile(name)):
+		return 0, fmt.Errorf("%s already serves, and its content is unknown; %s", name, advice)
+	}
+	return standing, nil
+}
+
+// conflict explains why a name means something other than the draft on this machine, or returns "".
+func (d *Draft) conflict(ctx context.Context, name string) (string, error) {
+	s := d.site
+	r, err := s.readRecord(name)
+	if err != nil {
+		return "", err
+	}
+	if r == nil {
+		for _, file := range []string{s.Dir(name), s.ownFile(name)} {
+			if exists(file) {
+				return file + " exists, and dona ship did not install it", nil
+			}
+		}
+		return "", nil
+	}
+	if fingerprint, err := d.fingerprint(); fingerprint != r.Fingerprint {
+		return name + " already exists with other content or settings", err
+	}
+	if !exists(s.Dir(name)) { // its installation was interrupted
+		return "", nil
+	}
+	if own, err := readOptional(s.ownFile(name)); err != nil || !maps.Equal(values(own), values(d.settings)) {
+		return s.ownFile(name) + " has changed since it was installed", err
+	}
+	if digest, err := filetree.Digest(ctx, s.Dir(name)); err != nil || digest != r.Files {
+		return s.Dir(name) + " has changed since it was installed", ctx.Err()
+	}
+	return "", nil
+}
+
+// fingerprint identifies the draft's content and settings. It has a key, so that a version's name
+// cannot be used to guess a secret.
+func (d *Draft) fingerprint() (string, error) {
+	key, err := d.site.key()
+	if err != nil {
+		return "", err
+	}
+	content := d.Tree.Digest
+	if d.Image != nil {
+		content = d.Image.ID
+	}
+	mac := hmac.New(sha256.New, []byte(key))
+	fmt.Fprintln(mac, content)
+	variables := values(d.settings)
+	for _, name := range slices.Sorted(maps.Keys(variables)) {
+		fmt.Fprintf(mac, "%s=%s\x00", name, variables[name])
+	}
+	return hex.EncodeToString(mac.Sum(nil)), nil
+}
+
+func (s *Site) key() (string, error) {
+	name := filepath.Join(s.stateDir(), "key")
+	key, err := readOptional(name)
+	if err != nil || key != "" {
+		return key, err
+	}
+	key = rand.Text()
+	return key, writePrivate(name, []byte(key))
+}
