@@ -21,3 +21,15 @@ func TestBrowser(t *testing.T) {
 	m.setup(site(), "")
 	m.wantFile(webFlags, "--explore browser")
 }
+
+func TestBrowserThatDoesNotStart(t *testing.T) {
+	m := newMachine(t)
+	m.setup(site("example.com"), "")
+	m.put("/usr/bin/chromium-browser", "")
+	m.failing["try the browser"] = ""
+	r := site()
+	r.Explore = "browser"
+	m.setup(r, "on Ubuntu, install Google Chrome")
+	m.setup(site(), "")
+	m.wantFile(webFlags, "--explore links")
+}

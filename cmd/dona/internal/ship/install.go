@@ -78,7 +78,7 @@ func (d *Draft) Install(ctx context.Context, name string) error {
 	if err := os.Chmod(d.Dir(), 0o750); err != nil {
 		return err
 	}
-	if err := flush(d.temporary); err != nil {
+	if err := s.flush(d.temporary); err != nil {
 		return s.explainFullDisk(err)
 	}
 	if err := os.Rename(d.Dir(), s.Dir(name)); err != nil {

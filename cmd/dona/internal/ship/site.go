@@ -32,6 +32,7 @@ type Site struct {
 	run    func(ctx context.Context, command ...string) (stdout string, err error)
 	engine container.Engine
 	note   func(text string)
+	flush  func(dir *os.File) error
 	unit   template
 }
 
@@ -49,7 +50,7 @@ func Open(ctx context.Context, service string, note func(string)) (*Site, error)
 	}
 	// The units use the local engine, whichever one the caller has selected.
 	engine := container.NewEngine(append(os.Environ(), "DOCKER_HOST=", "DOCKER_CONTEXT=default"))
-	s := &Site{Settings: settings, root: "/", run: runCommand, engine: engine, note: note}
+	s := &Site{Settings: settings, root: "/", run: runCommand, engine: engine, note: note, flush: flush}
 	return s, s.readTemplate(ctx)
 }
 

@@ -24,7 +24,8 @@ func (r *release) declareNoFallback() error {
 		Action: donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE, Variant: r.name,
 		Differences: []string{comparison.Migration}, Reason: noFallbackReason,
 	})
-	if isPremature(err) { // its rollout has another gate, which does not bake, or is being rolled back
+	// Neither another gate nor a host before 0.6.0 bakes, so they have no fallback.
+	if isPremature(err) || cliapp.HasKind(err, "INVALID_ARGUMENT") {
 		return nil
 	}
 	return err

@@ -1,0 +1,40 @@
+package shipcmd
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+)
+
+// These mistakes are found before the command looks at the machine.
+func TestRejectedCommandLines(t *testing.T) {
+	for line, want := range map[string]string{
+		"":                             "specify a directory",
+		"--variant v2 --before x":      "specify a directory",
+		"- --before python migrate.py": "two pairs",
+		"build --image web":            "either --image",
+		"--image=":                     "--image must not be empty",
+		"--back v1":                    "--back=NAME",
+		"--back=../v1":                 "--back must be",
+		"--back --no-fallback":         "cannot be combined",
+		"- --variant a/b":              "--variant must be",
+		"- --skip-checks --json":       "requires a reason",
+		"- --env-file -":               "only one of",
+		"- --pull=false":               "requires --image",
+		"- --max-wait -1s":             "negative",
+		"- --host 127.0.0.1:1":         "run it on the server",
+		"--env-file -":                 "has no variables",
+		"--env-file absent.env":        "open absent.env",
+	} {
+		a := cliapp.New(strings.NewReader("# empty\n"), io.Discard, io.Discard, func(string) string { return "" })
+		cmd := Command(a, Borrowed{})
+		a.AddFlags(cmd.PersistentFlags())
+		a.SetStreams(cmd)
+		cmd.SetArgs(strings.Fields("no-such-site " + line))
+		if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
+	}
+}
