@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	root      = "../../.."
-	downloads = root + "/.cache/site-dependencies"
+	root        = "../../.."
+	downloads   = root + "/.cache/site-dependencies"
+	engineFiles = root + "/.cache/engine"
 )
 
 var (
@@ -38,8 +39,10 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	if withApplications { // the tests have no network
-		if out, err := local.try("testdata/download.sh", downloads); err != nil {
-			log.Fatalf("download the dependencies of the sites: %v\n%s", err, out)
+		for script, dir := range map[string]string{"testdata/download.sh": downloads, "testdata/download-engine.sh": engineFiles} {
+			if out, err := local.try(script, dir); err != nil {
+				log.Fatalf("%s: %v\n%s", script, err, out)
+			}
 		}
 	}
 	dir, err := os.MkdirTemp("", "dist")

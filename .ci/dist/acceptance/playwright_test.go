@@ -17,9 +17,14 @@ import (
 )
 
 const (
+	previewPage     = "guides/previews.md"
 	approvalHeading = "Show a version to your team first"
 	testsHeading    = "Run your tests before each release"
 )
+
+func previewGuide(t *testing.T, heading string) []string {
+	return pageBlocks(t, previewPage, heading, "sh")
+}
 
 var playwright = flag.String("playwright", "", "absolute path of a node_modules directory with @playwright/test, for TestPlaywright")
 
@@ -37,12 +42,11 @@ func TestPlaywright(t *testing.T) {
 	check(t, os.CopyFS(s.checkout, os.DirFS("testdata/notes")))
 	check(t, os.Symlink(*playwright, s.checkout+"/node_modules"))
 	s.server.sh(t, guide(t, "Set up the server")[0]+"dona setup web --access-log")
-	for _, version := range []string{"v1", "v2", "v3", "v4"} {
-		s.server.write(t, "/srv/web/"+version+"/app.py", readFile(t, "testdata/notes/app.py"))
-	}
-	s.server.sh(t, "touch /srv/web/v{2,3}/broken\n"+guide(t, "Start the first version")[0]+guide(t, approvalHeading)[0])
+	s.server.write(t, "/srv/web/v1/app.py", readFile(t, "testdata/notes/app.py"))
+	local.run(t, "sh", "-ec", "cd $0; mkdir build; cp app.py build; touch build/broken", s.checkout)
+	s.server.sh(t, manualSteps(t, "Start the first version")[0]+previewGuide(t, approvalHeading)[0])
 
-	configs := guideBlocks(t, testsHeading, "ts")
+	configs := pageBlocks(t, previewPage, testsHeading, "ts")
 	withCookie := configs[0]
 	withHeader := regexp.MustCompile(`(?m)^  use: .*\n`).ReplaceAllLiteralString(withCookie, configs[1])
 	for _, c := range []struct{ version, config string }{{"v2", withHeader}, {"v3", withCookie}} {
@@ -54,6 +58,7 @@ func TestPlaywright(t *testing.T) {
 			t.Errorf("the third party got %d requests from %s", n, c.version)
 		}
 	}
+	check(t, os.Remove(s.checkout+"/build/broken"))
 	if out, err := s.release(t, "v4", withCookie); err != nil || !strings.Contains(out, "PROMOTED") {
 		t.Errorf("the healthy version was not released: %v", err)
 	}
@@ -87,7 +92,7 @@ func (s *browserSuite) release(t *testing.T, version, config string) (string, er
 		: >commands; trap 'printf %%s "${cookie#*=}" >token' EXIT
 		`, s.server.script, s.server.dir)
 	job := local.with("env", "-i", "-C", s.checkout, "PATH="+os.Getenv("PATH"), "HOME="+scratch(t), "version="+version, "sh", "-c")
-	out, err := job.tryWithin(15*time.Minute, prelude+guide(t, testsHeading)[0])
+	out, err := job.tryWithin(15*time.Minute, prelude+previewGuide(t, testsHeading)[0])
 	t.Log(out)
 	if n := strings.Count(readFile(t, s.checkout+"/commands"), "dona"); n > 6 {
 		t.Errorf("the job ran dona %d times", n)

@@ -93,7 +93,7 @@ func (s *realSite) release(t *testing.T, change string) (string, error) {
 		git -c user.name=CI -c user.email=ci@example.com commit --allow-empty -qm Release
 		git rev-parse --short=12 HEAD`))
 	ssh := fmt.Sprintf(`ssh() { shift; %q run %q sh -c "$*"; }; `, s.server.script, s.server.dir)
-	script := strings.Replace(guide(t, "Release from CI")[0], " 10.0.0.2", "", 1)
+	script := strings.Replace(manualSteps(t, "Release from CI")[0], " 10.0.0.2", "", 1)
 	out, err := job.tryWithin(releaseLimit, ssh+s.rename(script))
 	t.Log(out)
 	return out, err
@@ -142,7 +142,7 @@ func (s *realSite) restartWithOpenStream(t *testing.T) {
 }
 
 func (s *realSite) changeSecret(t *testing.T) {
-	out, err := s.server.tryWithin(releaseLimit, "bash", "-ec", s.rename(guide(t, "Change a setting")[0]))
+	out, err := s.server.tryWithin(releaseLimit, "bash", "-ec", s.rename(manualSteps(t, "Change a setting")[0]))
 	t.Log(out)
 	check(t, err)
 	s.await(t, "/settings", "v3 new-key")
@@ -186,7 +186,7 @@ func (s *realSite) afterMove(t *testing.T) {
 // loseSecret ships a fix without the settings file, follows the warning, and stops the fallback.
 func (s *realSite) loseSecret(t *testing.T) {
 	sh := func(script string) string { return s.server.sh(t, "stable="+s.version+"\n"+s.rename(script)) }
-	sh("cp -r /srv/web/$stable /srv/web/fix\n" + guide(t, "Ship an urgent fix")[0])
+	sh("cp -r /srv/web/$stable /srv/web/fix\n" + manualSteps(t, "Ship an urgent fix")[0])
 	for _, command := range []string{"dona rollout watch web --variant fix", "dona status web"} {
 		if out := sh(command); !strings.Contains(out, "fix loses the value of MAIL_KEY") || strings.Contains(out, "new-key") {
 			t.Errorf("%s must name the variable, and not its value:\n%s", command, out)

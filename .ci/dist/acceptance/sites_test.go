@@ -46,7 +46,8 @@ func testSites(t *testing.T, n *network, client *http.Client) {
 		run  func(*testing.T)
 	}{
 		{"three sites", s.threeSites}, {"notifications", s.notifications}, {"releases", s.releases}, {"settings", s.settings},
-		{"urgent fix and worker", s.urgentFix}, {"tests first", s.testsFirst}, {"reboot", s.rebootAll}, {"old versions", s.prune}, {"removal", s.removal},
+		{"urgent fix and worker", s.urgentFix}, {"tests first", s.testsFirst}, {"reboot", s.rebootAll}, {"old versions", s.prune},
+		{"ship", s.ship}, {"removal", s.removal},
 	} {
 		if !t.Run(stage.name, stage.run) {
 			return
@@ -145,11 +146,12 @@ func (s *server) threeSites(t *testing.T) {
 		s.copyVersion(t, service, "v1")
 	}
 	s.follow(t, "Set up the server", 0)
-	s.follow(t, "Start the first version", 0)
+	s.sh(t, manualSteps(t, "Start the first version")[0])
 	s.awaitSite(t, "web", "v1")
 	s.undisturbed(t, func() {
 		t.Log(s.follow(t, "Add another site", 0))
 		s.follow(t, "Add another site", 0, "blog", "shop")
+		s.sh(t, "systemctl enable --now blog@v1 shop@v1")
 		s.awaitSite(t, "blog", "v1")
 		s.awaitSite(t, "shop", "v1")
 
@@ -223,7 +225,7 @@ func (s *server) settings(t *testing.T) {
 func (s *server) urgentFix(t *testing.T) {
 	s.copyVersion(t, "web", "fix")
 	s.follow(t, "Run a queue worker", 0)
-	s.follow(t, "Ship an urgent fix", 0)
+	s.sh(t, manualSteps(t, "Ship an urgent fix")[0])
 	s.awaitSite(t, "web", "fix")
 	s.await(t, "active", "systemctl", "is-active", "web-worker@fix")
 	s.sh(t, "systemctl stop web@fix")
@@ -240,10 +242,10 @@ func (s *server) testsFirst(t *testing.T) {
 				curl -fsS --cookie "$DONA_PREVIEW" https://example.org/ | grep /srv/web/v4
 		}
 		`
-	job := tools + strings.ReplaceAll(guide(t, testsHeading)[0], "example.com", "example.org")
-	s.copyVersion(t, "web", "v3")
-	s.copyVersion(t, "web", "v4")
-	s.follow(t, approvalHeading, 0)
+	job := tools + strings.ReplaceAll(previewGuide(t, testsHeading)[0], "example.com", "example.org")
+	s.write(t, "/mnt/build/app.py", siteApplication)
+	s.sh(t, "cp /srv/web/fix/worker.py build")
+	s.sh(t, previewGuide(t, approvalHeading)[0])
 	s.fails(t, "version=v3; "+job, "v3 was not released", "e2e-tests")
 	s.fails(t, "version=v4; "+strings.Replace(job, "--max-wait 1h", "--max-wait 1s", 1), "no result within 1s")
 	s.awaitSite(t, "web", "v4")
@@ -261,8 +263,22 @@ func (s *server) rebootAll(t *testing.T) {
 func (s *server) prune(t *testing.T) {
 	s.sh(t, `cd /srv/web; systemctl disable --now web@v1; touch -d 2000-01-01 *
 		mkdir a b c d e; touch /etc/dona/web@v1.env`)
-	s.follow(t, "Delete old versions", 0)
+	s.sh(t, manualSteps(t, "Delete old versions")[0])
 	s.await(t, "a b c d e fix v4\n", "sh", "-ec", "test ! -e /etc/dona/web@v1.env; cd /srv/web; echo *")
+}
+
+// ship is the short case. TestShipDirectory and TestShipImage have the others.
+func (s *server) ship(t *testing.T) {
+	const ship = "tar -czC build . | dona ship shop - --before 'echo ran >>~/migrations' --skip-checks test"
+	s.sh(t, ship)
+	name := strings.TrimSpace(s.sh(t, "dona status shop --stable"))
+	if out := s.sh(t, ship+"; wc -l </var/lib/shop/migrations"); !strings.HasSuffix(out, name+" is serving\n1\n") {
+		t.Errorf("the repeated command must keep the version, and skip the migration:\n%s", out)
+	}
+	s.fails(t, "touch build/broken; dona ship shop build --variant "+name, "already exists with other content")
+	s.awaitSite(t, "shop", name)
+	s.sh(t, "dona ship shop --back")
+	s.awaitSite(t, "shop", "v1")
 }
 
 func (s *server) removal(t *testing.T) {

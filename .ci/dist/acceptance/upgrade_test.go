@@ -23,12 +23,45 @@ func TestUpgradedServer(t *testing.T) {
 		"0.6.0": "252f0afb864f25a473c557b0fbc97efe5221ea61",
 	} {
 		t.Run(version, func(t *testing.T) { testUpgrade(t, version, commit) })
+		t.Run(version+" ship", func(t *testing.T) { testShipAfterUpgrade(t, version, commit) })
 	}
+}
+
+const oldSetup = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -- python3 -m http.server -b 127.0.0.1 {port}"
+
+func newReleasedMachine(t *testing.T, commit string) *machine {
+	m := newOfflineMachine(t)
+	bin := filepath.Join(*releases, commit, "bin")
+	local.run(t, "cp", bin+"/dona", bin+"/dona-host", m.dir+"/share/")
+	m.sh(t, "dpkg --install dodona_*.deb; mv dona dona-host /usr/bin/")
+	for _, unit := range []string{"dona-host.service", "dona-proxy.service", "dona-run@.service"} {
+		m.write(t, "/usr/lib/systemd/system/"+unit, local.run(t, "git", "show", commit+":examples/deploy/systemd/"+unit))
+	}
+	m.write(t, "/srv/web/v1/app.js", strings.Repeat("start();\n", 1000))
+	m.sh(t, oldSetup)
+	return m
+}
+
+// testShipAfterUpgrade neither repeats the setup nor restarts the release's host.
+func testShipAfterUpgrade(t *testing.T, version, commit string) {
+	m := newReleasedMachine(t, commit)
+	awaitPage := func(want string) { m.await(t, want, "curl", "-fsS", "http://127.0.0.1:8080/app.js") }
+	m.sh(t, "dpkg --install dodona_*.deb; mkdir build; echo shipped >build/app.js; dona ship web build --skip-checks test")
+	awaitPage("shipped")
+
+	const changeSetting = "echo KEY=1 | dona ship web --env-file - --skip-checks test --no-fallback"
+	if version == "0.4.0" {
+		m.fails(t, changeSetting, "update it with: dona setup web")
+		m.sh(t, "dona setup web")
+	}
+	m.sh(t, changeSetting)
+	m.awaitVersions(t, strings.TrimSpace(m.sh(t, "dona status web --stable")))
+	m.sh(t, "dona ship web --back=v1")
+	awaitPage("start()")
 }
 
 func testUpgrade(t *testing.T, version, commit string) {
 	const (
-		setup    = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -- python3 -m http.server -b 127.0.0.1 {port}"
 		request  = "curl -fsS -D- -H 'Accept-Encoding: gzip' -o /dev/null -w '%{size_download} bytes' http://127.0.0.1:8080/app.js"
 		settings = "cat /etc/dona/{web,dona-proxy}.env /var/lib/dona/dona.yaml; systemctl show -p InvocationID dona-host web@v1; dona export web"
 	)
@@ -38,20 +71,12 @@ func testUpgrade(t *testing.T, version, commit string) {
 	if hasOptions {
 		response, advice = "Content-Encoding: gzip", 0
 	}
-	m := newOfflineMachine(t)
-	bin := filepath.Join(*releases, commit, "bin")
-	local.run(t, "cp", bin+"/dona", bin+"/dona-host", m.dir+"/share/")
-	m.sh(t, "dpkg --install dodona_*.deb; mv dona dona-host /usr/bin/")
-	for _, unit := range []string{"dona-host.service", "dona-proxy.service", "dona-run@.service"} {
-		m.write(t, "/usr/lib/systemd/system/"+unit, local.run(t, "git", "show", commit+":examples/deploy/systemd/"+unit))
-	}
-	m.write(t, "/srv/web/v1/app.js", strings.Repeat("start();\n", 1000))
-	m.sh(t, setup)
+	m := newReleasedMachine(t, commit)
 	m.await(t, response, "sh", "-c", request)
 	before := m.sh(t, settings)
 
 	m.sh(t, "dpkg --install dodona_*.deb")
-	for _, command := range []string{"dona setup web", setup} {
+	for _, command := range []string{"dona setup web", oldSetup} {
 		if out := m.sh(t, command); strings.Count(out, "add --compress to") != advice || strings.Contains(out, "warning") {
 			t.Errorf("want %d lines of advice and no warning:\n%s", advice, out)
 		}

@@ -35,6 +35,11 @@ func guideBlocks(t *testing.T, heading, language string) []string {
 	return pageBlocks(t, "guides/website.md", heading, language)
 }
 
+// manualSteps returns the commands that do the same without dona ship.
+func manualSteps(t *testing.T, heading string) []string {
+	return pageBlocks(t, "reference/systemctl.md", heading, "sh")
+}
+
 func pageBlocks(t *testing.T, page, heading, language string) (blocks []string) {
 	_, section, _ := strings.Cut(readFile(t, root+"/docs/"+page), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -129,7 +134,7 @@ func (w *website) withoutLoss(t *testing.T, do func()) {
 }
 
 func (w *website) firstMachine(t *testing.T) {
-	setup, start, release := guide(t, "Set up the server")[0], guide(t, "Start the first version")[0], guide(t, "Release the next version")[0]
+	setup, start, release := guide(t, "Set up the server")[0], manualSteps(t, "Start the first version")[0], manualSteps(t, "Release the next version")[0]
 	if n := strings.Count(setup+start+release, "\n"); n > 5 {
 		t.Errorf("the guide takes %d commands", n)
 	}
@@ -148,7 +153,7 @@ func (w *website) firstMachine(t *testing.T) {
 }
 
 func (w *website) secondMachine(t *testing.T) {
-	blocks := guide(t, "Add a machine")
+	blocks := []string{guide(t, "Add a machine")[0], manualSteps(t, "Add a machine")[0]}
 	if n := strings.Count(strings.Join(blocks, ""), "\n"); n > 3 {
 		t.Errorf("the guide takes %d commands", n)
 	}
@@ -268,7 +273,7 @@ func (w *website) oldAndBroken(t *testing.T) {
 }
 
 func (w *website) releaseFromCI(t *testing.T) {
-	blocks := guide(t, "Release from CI")
+	blocks := manualSteps(t, "Release from CI")
 	job := local.with("env", "-C", scratch(t), "bash", "-ec")
 	version := "version=" + job.run(t, `git init -q; printf %s "$0" >app.py
 		echo 'import os; assert os.environ["SECRET"] == "kept" and os.getuid() != 0' >migrate.py
@@ -279,7 +284,7 @@ func (w *website) releaseFromCI(t *testing.T) {
 	token := regexp.MustCompile(`donaapi_\w+`).FindString(w.first.sh(t, blocks[1]))
 	w.spare.write(t, "/mnt/bundle.pem", w.first.sh(t, "cat /etc/dona/operator/bundle.pem"))
 	w.spare.sh(t, version+"export DONA_API_TOKEN="+token+"\n"+blocks[2])
-	w.first.sh(t, version+guide(t, "Database migrations")[0])
+	w.first.sh(t, version+manualSteps(t, "Database migrations")[0])
 
 	// A migration that requires downtime.
 	for _, script := range []string{"systemctl disable --now web@v3 web@$version", "cp -r /srv/web/v3 /srv/web/v4; systemctl enable --now web@v4"} {

@@ -40,7 +40,9 @@ init)
     touch "$dir/prepared"
   fi
   mount -t proc proc proc
-  mount --bind -o ro proc/sys proc/sys
+  mount --bind proc/sys/net proc/sys/net # stays writable for Docker, and has only this machine's settings
+  mount --rbind proc/sys proc/sys
+  mount -o remount,bind,ro proc/sys
   mount -t sysfs -o ro sysfs sys
   mount -t cgroup2 cgroup2 sys/fs/cgroup
   mount -t tmpfs -o mode=755 run run

@@ -72,7 +72,7 @@ func (c checkout) run(command, wantJobs string, wantSuccess bool) string {
 const (
 	viteJobs  = "Releases/vite Explore/vite"
 	allJobs   = viteJobs + " Releases/hexo"
-	guideJobs = "RealSites PackagedBackup UpgradedServer Website"
+	guideJobs = "RealSites ShipImage ShipDirectory PackagedBackup UpgradedServer Website"
 )
 
 func TestResume(t *testing.T) {

@@ -1,0 +1,88 @@
+//go:build linux && systemd
+
+package acceptance
+
+import (
+	"strings"
+	"testing"
+)
+
+func (s *shop) badImages(t *testing.T) {
+	s.unchangedBy(t, func() {
+		for script, want := range map[string]string{
+			"dona ship web --image " + registry + "/web:late":                 "manifest unknown",
+			"dona ship web --image absent --pull=false":                       "no such image",
+			"dona ship web --image busybox --pull=false":                      "exposes no TCP port",
+			"dona ship web build":                                             "specify --image",
+			"echo CONTAINER_ARGS=--network=typo | dona ship web --env-file -": "typo",
+			"echo CONTAINER_ARGS=--mistyped | dona ship web --env-file -":     "unknown flag: --mistyped",
+			"echo CONTAINER_ARGS=-p 8000:8000 | dona ship web --env-file -":   "remove -p",
+		} {
+			s.rejected(t, script, want)
+		}
+	})
+}
+
+// checkContainers does not wait, because a unit has stopped only when its container is gone.
+func (s *shop) checkContainers(t *testing.T, version string) {
+	t.Helper()
+	got := strings.TrimSpace(s.sh(t, "docker ps --all --filter name=dona --format {{.Names}}"))
+	if strings.TrimPrefix(got, "dona_web_") != version {
+		t.Errorf("want only the container of %q, got %q", version, got)
+	}
+}
+
+func (m *machine) checkPublished(t *testing.T, version, ip string) (port string) {
+	t.Helper()
+	got := strings.TrimSpace(m.sh(t, "docker port dona_web_"+version))
+	port, found := strings.CutPrefix(got, "8000/tcp -> "+ip+":")
+	if !found || strings.Contains(port, "\n") {
+		t.Fatalf("want one port on %s, got %q", ip, got)
+	}
+	return port
+}
+
+func (s *shop) containerLifetime(t *testing.T) {
+	s.release(t, s.version, "echo STUBBORN=1 | dona ship web --env-file - --no-fallback"+urgently)
+	name := s.stable(t)
+	unit := "web@" + name
+	s.added.fails(t, ": </dev/tcp/10.0.0.1/"+s.checkPublished(t, name, "127.0.0.1"), "Connection refused")
+
+	supervisor := "$(systemctl show --value -p MainPID " + unit + ")"
+	s.sh(t, "kill -KILL "+supervisor+"; systemctl stop "+unit)
+	s.checkContainers(t, "")
+	s.sh(t, "systemctl start "+unit+"; systemctl stop "+unit)
+	s.checkContainers(t, "")
+	s.await(t, "got the stop signal", "journalctl", "-u", unit)
+
+	s.sh(t, "dona ship web --back="+name)
+	invocation := "systemctl show --value -p InvocationID " + unit
+	for _, fault := range []string{"kill -KILL " + supervisor, "kill -KILL $(pgrep -xP " + supervisor + " docker)", "systemctl restart docker"} {
+		before := strings.TrimSpace(s.sh(t, invocation+"; "+fault))
+		s.await(t, "active", "sh", "-ec", `test "$(`+invocation+`)" != $0; systemctl is-active `+unit, before)
+		s.checkSite(t)
+		s.checkContainers(t, name)
+	}
+}
+
+// slowStart would lose requests if the engine's open port counted as healthy.
+func (s *shop) slowStart(t *testing.T) {
+	s.sh(t, "dona setup web --health none")
+	s.release(t, s.version, `printf 'STUBBORN=\nSTART_DELAY=10\n' | dona ship web --env-file -`+urgently)
+	s.sh(t, "dona setup web --health /up; rm /etc/dona/web@"+s.stable(t)+".env")
+}
+
+func (s *shop) workflow(t *testing.T) {
+	worker := pageBlocks(t, "reference/ship.md", "Workers and jobs", "sh")[0]
+	s.sh(t, guide(t, "Run a queue worker")[0]+strings.Replace(worker, "--network", "--cap-drop AUDIT_WRITE --network", 1))
+
+	workflow := guideBlocks(t, "Release from CI", "yaml")[0]
+	local.run(t, engineFiles+"/actionlint", writeFile(t, workflow))
+	_, script, _ := strings.Cut(workflow, "run: |\n")
+	s.build(t, "commit", "")
+	s.release(t, "commit", `set -o pipefail; mkdir checkout; cp -r Dockerfile build checkout; cd checkout
+		IMAGE=`+registry+`/web:0123abc REGISTRY_PASSWORD=any SSH_KEY=$(cat ~/.ssh/id_ed25519) KNOWN_HOSTS=$(ssh-keyscan example.com)
+		rm ~/.ssh/{id_ed25519,known_hosts}
+		`+strings.ReplaceAll(script, "registry.example.com", registry))
+	s.await(t, "web-worker-"+s.stable(t), "docker", "ps")
+}

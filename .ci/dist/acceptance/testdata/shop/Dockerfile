@@ -1,0 +1,6 @@
+FROM busybox
+WORKDIR /app
+EXPOSE 8000
+STOPSIGNAL SIGUSR1
+CMD ["./serve"]
+COPY build /app
