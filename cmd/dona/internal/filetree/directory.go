@@ -43,17 +43,14 @@ func contains(outer, inner string) bool {
 
 // Digest reads a tree. The result equals that of its Summary unless the tree has changed.
 func Digest(ctx context.Context, dir string) (string, error) {
-	var sum digest
+	h := newHasher()
 	buffer := make([]byte, bufferSize)
 	err := walk(ctx, dir, func(e entry, content io.Reader) error {
-		h := e.newHash()
-		if _, err := io.CopyBuffer(h, io.LimitReader(content, e.size), buffer); err != nil {
-			return err
-		}
-		sum.add(h)
-		return nil
+		h.begin(e)
+		_, err := io.CopyBuffer(h, io.LimitReader(content, e.size), buffer)
+		return err
 	})
-	return sum.String(), err
+	return h.digest(), err
 }
 
 // A visitor gets each entry of a tree. Only a file has content.
@@ -116,7 +113,7 @@ func walkEntry(ctx context.Context, dir *os.Root, source, name string, visit vis
 		}
 		return visit(entry{name: name, kind: symlink, target: target}, nil)
 	case 0:
-		file, err := dir.Open(source)
+		file, err := dir.OpenFile(source, os.O_RDONLY|fastOpen, 0)
 		if err != nil {
 			return err
 		}

@@ -7,13 +7,10 @@
 package filetree
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash"
 	"io/fs"
-	"math/bits"
+	"syscall"
 	"time"
 )
 
@@ -24,7 +21,13 @@ const (
 	maxDepth   = 128
 )
 
-const bufferSize = 256 << 10
+const (
+	bufferSize = 256 << 10
+
+	// fastOpen has no effect on a file, but saves the four system calls with which package os would
+	// set and clear it.
+	fastOpen = syscall.O_NONBLOCK
+)
 
 // ErrNoSpace means that a tree does not fit into Options.Space.
 var ErrNoSpace = errors.New("the disk is full")
@@ -72,29 +75,6 @@ type entry struct {
 	size     int64     // of a file
 	modified time.Time // of a file; not part of the digest
 	target   string    // of a link
-}
-
-// newHash returns the hash of the entry, to which the caller adds a file's content.
-func (e entry) newHash() hash.Hash {
-	h := sha256.New()
-	h.Write([]byte(string(e.kind) + e.name + "\x00" + e.target))
-	return h
-}
-
-// A digest is the sum of the hashes of all entries. Their order differs between archives, and
-// sorting them would take memory.
-type digest [sha256.Size / 8]uint64
-
-func (d *digest) add(h hash.Hash) {
-	sum := h.Sum(nil)
-	var carry uint64
-	for i := range d {
-		d[i], carry = bits.Add64(d[i], binary.LittleEndian.Uint64(sum[8*i:]), carry)
-	}
-}
-
-func (d *digest) String() string {
-	return fmt.Sprintf("%016x%016x%016x%016x", d[3], d[2], d[1], d[0])
 }
 
 func unsupported(name string) error {

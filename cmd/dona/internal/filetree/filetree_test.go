@@ -107,6 +107,15 @@ func TestDigestCoversContent(t *testing.T) {
 	}
 }
 
+// Installed versions keep their digest, so another algorithm would make all of them look edited.
+func TestDigestIsStable(t *testing.T) {
+	dir := t.TempDir()
+	shell(t, dir, "mkdir d; echo text >d/f; ln -s d/f l")
+	if got, err := Digest(t.Context(), dir); got != "e367eb33e93c7b4001746555845ee34b5dea7a4eb1c5409b6bfdcb974cc582e3" {
+		t.Errorf("got %s, %v", got, err)
+	}
+}
+
 // archiveOf has no content, and no end if a header announces some.
 func archiveOf(t *testing.T, headers ...tar.Header) []byte {
 	var archive bytes.Buffer

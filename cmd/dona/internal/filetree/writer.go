@@ -25,8 +25,8 @@ type writer struct {
 
 	summary  Summary
 	entries  int
-	sum      digest
-	replaced bool // an entry was repeated, so sum includes its earlier content
+	hasher   *hasher
+	replaced bool // an entry was repeated, so the hasher has its earlier content
 }
 
 func newWriter(dir string, o Options) (*writer, error) {
@@ -41,13 +41,15 @@ func newWriter(dir string, o Options) (*writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &writer{Options: o, open: []*os.Root{root}, masked: info.Mode().Perm() != directory.mode(), buffer: make([]byte, bufferSize)}, nil
+	masked := info.Mode().Perm() != directory.mode()
+	return &writer{Options: o, open: []*os.Root{root}, masked: masked, buffer: make([]byte, bufferSize), hasher: newHasher()}, nil
 }
 
 func (w *writer) root() *os.Root    { return w.open[0] }
 func (w *writer) current() *os.Root { return w.open[len(w.names)] }
 
 func (w *writer) close() {
+	w.hasher.digest()
 	w.leave(0)
 	w.root().Close()
 }
@@ -56,7 +58,7 @@ func (w *writer) finish(ctx context.Context) (_ Summary, err error) {
 	if w.summary.Files == 0 {
 		return Summary{}, errors.New("it has no files")
 	}
-	w.summary.Digest = w.sum.String()
+	w.summary.Digest = w.hasher.digest()
 	if w.replaced {
 		w.summary.Digest, err = Digest(ctx, w.root().Name())
 	}
@@ -147,7 +149,7 @@ func (w *writer) makeDirectory(name string) error {
 	if err != nil {
 		return err
 	}
-	w.sum.add(entry{name: name, kind: directory}.newHash())
+	w.hasher.begin(entry{name: name, kind: directory})
 	return w.reserve(0)
 }
 
@@ -167,7 +169,7 @@ func (w *writer) addLink(e entry) error {
 	if !w.OutsideLinks && !staysInside(e.target, len(w.names)) {
 		return fmt.Errorf("the link %q to %q can leave the directory; replace it with a copy, as tar -h does", e.name, e.target)
 	}
-	w.sum.add(e.newHash())
+	w.hasher.begin(e)
 	base := path.Base(e.name)
 	return w.create(base, func() error { return w.current().Symlink(e.target, base) })
 }
@@ -198,14 +200,14 @@ func (w *writer) addFile(e entry, content io.Reader) error {
 	}
 	var file *os.File
 	err := w.create(base, func() (err error) {
-		file, err = w.current().OpenFile(base, os.O_WRONLY|os.O_CREATE|os.O_EXCL, e.kind.mode())
+		file, err = w.current().OpenFile(base, os.O_WRONLY|os.O_CREATE|os.O_EXCL|fastOpen, e.kind.mode())
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	h := e.newHash()
-	both := io.MultiWriter(file, h)
+	w.hasher.begin(e)
+	both := io.MultiWriter(file, w.hasher)
 	_, err = both.Write(head)
 	if rest := e.size - int64(len(head)); err == nil && rest > 0 {
 		_, err = io.CopyBuffer(both, io.LimitReader(content, rest), w.buffer)
@@ -216,7 +218,6 @@ func (w *writer) addFile(e entry, content io.Reader) error {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	w.sum.add(h)
 	w.summary.Files++
 	// Compiled Python files and the ETags of static files depend on this time.
 	return w.current().Chtimes(base, e.modified, e.modified)

@@ -8,9 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/container"
 	"github.com/dodona-project/dodona/cmd/dona/internal/filetree"
+	"github.com/dodona-project/dodona/internal/backoff"
 )
 
 const (
@@ -18,6 +20,8 @@ const (
 
 	// reservedSpace stays free for the host's store and the running versions.
 	reservedSpace = 64 << 20
+
+	flushInterval = 300 * time.Millisecond
 )
 
 // A Draft is a version that has no name yet. Fill it with one of Unpack, Copy, UseImage and Reuse,
@@ -106,8 +110,28 @@ func (d *Draft) fill(write func(filetree.Options) (filetree.Summary, error)) err
 	if err != nil {
 		return err
 	}
+	stop := d.flushInBackground()
+	defer stop()
 	d.Tree, err = write(filetree.Options{Space: free - reservedSpace})
 	return d.site.explainFullDisk(err)
+}
+
+// flushInBackground lets the disk work while files are being written, so that Install has little
+// left to wait for.
+func (d *Draft) flushInBackground() (stop func()) {
+	ctx, stop := context.WithCancel(context.Background())
+	go func() {
+		// The kernel reports a write error once for each open file, so Install still gets it.
+		dir, err := os.Open(d.temporary.Name())
+		if err != nil {
+			return
+		}
+		defer dir.Close()
+		for err == nil && backoff.Sleep(ctx, flushInterval) == nil {
+			err = d.site.flush(dir)
+		}
+	}()
+	return stop
 }
 
 func (s *Site) explainFullDisk(err error) error {

@@ -42,7 +42,7 @@ func BenchmarkInstall(b *testing.B) {
 	seconds := map[string]float64{}
 	measure := func(name string, do func() error) {
 		_, err := archive.Seek(0, io.SeekStart)
-		check(b, errors.Join(err, flush(archive)))
+		check(b, err)
 		start := time.Now()
 		check(b, do())
 		seconds[name] += time.Since(start).Seconds()
@@ -58,13 +58,16 @@ func BenchmarkInstall(b *testing.B) {
 		check(b, err)
 		return draft.Install(b.Context(), name)
 	}
+	check(b, flush(archive))
 	for b.Loop() {
 		extracted := b.TempDir()
 		measure("tar", exec.Command("tar", "-xf", archive.Name(), "-C", extracted).Run)
+		measure("sync", func() error { return flush(archive) })
 		measure("archive", func() error { return install(func(d *Draft) error { return d.Unpack(b.Context(), archive) }) })
 		measure("directory", func() error { return install(func(d *Draft) error { return d.Copy(b.Context(), extracted) }) })
 	}
 	b.ReportMetric(seconds["tar"]/float64(b.N), "tar-s")
+	b.ReportMetric(seconds["sync"]/float64(b.N), "sync-after-tar-s")
 	b.ReportMetric(seconds["archive"]/seconds["tar"], "archive/tar")
 	b.ReportMetric(seconds["directory"]/seconds["tar"], "directory/tar")
 }
