@@ -86,3 +86,22 @@ func (s *shop) workflow(t *testing.T) {
 		`+strings.ReplaceAll(script, "registry.example.com", registry))
 	s.await(t, "web-worker-"+s.stable(t), "docker", "ps")
 }
+
+// ownCommand moves a site from its own docker command to the engine, and back to that version.
+func (s *shop) ownCommand(t *testing.T) {
+	const warning = "published on all addresses"
+	awaitBlog := func(want string) { s.await(t, want, "curl", "-fsS", "https://blog.example.com/version") }
+	s.await(t, warning, "bash", "-c", `dona setup blog --domain blog.example.com --health /up -- \
+		docker run --rm --init --cap-drop AUDIT_WRITE -p '{port}:80' dona/web:`+s.stable(t)+" httpd -f")
+	s.sh(t, "usermod -aG docker blog; mkdir /srv/blog/v1; systemctl enable --now blog@v1")
+	s.await(t, warning, "journalctl", "-u", "blog@v1")
+	awaitBlog(s.version)
+
+	s.build(t, "owned", "")
+	s.sh(t, `dona setup blog --engine docker --port 81 -- httpd -f -p '{port}'
+		echo CONTAINER_ARGS=--cap-drop=AUDIT_WRITE | dona ship blog --env-file - --no-fallback `+s.source+urgently)
+	awaitBlog("owned")
+	s.sh(t, "dona ship blog --back v1")
+	awaitBlog(s.version)
+	s.sh(t, "dona setup blog --remove; test ! -e /etc/systemd/system/blog@.service.d")
+}

@@ -14,7 +14,7 @@ func killAt(text, command string) string {
 		%s >output 2>&1 &
 		exec 3<output
 		grep -qF %q <&3
-		kill -KILL $!
+		kill -KILL $! || echo 'it finished before the signal'
 		wait
 		`, command, text)
 }
@@ -25,7 +25,8 @@ func (s *shop) kills(t *testing.T) {
 		fetch = "dona: get the image"
 	}
 	command := s.command(" --before ./migrate --no-fallback" + urgently)
-	for i, step := range []string{fetch, "dona: check", "dona: install", "dona: run", "migrating", "dona: start", "PROMOTED", "dona: stop"} {
+	steps := []string{fetch, "dona: check", "dona: install", "dona: run", "migrating", "dona: start", "PROMOTED", "dona: stop", "dona: delete"}
+	for i, step := range steps {
 		version := fmt.Sprint("killed", i)
 		s.build(t, version, "")
 		s.migrations++
@@ -134,6 +135,15 @@ func (s *shop) serviceFile(t *testing.T) {
 	// Only a service that exists accepts this file.
 	s.sh(t, guide(t, "Add another site")[0]+"sed s/web/blog/ build/dona.yaml | dona ship blog build -f -")
 	s.await(t, "/cart.html", "dona", "export", "blog")
+}
+
+// liftedQuarantine repeats a release after a mistake in the shared settings has been corrected.
+func (s *shop) liftedQuarantine(t *testing.T) {
+	command := s.command(" --variant lifted")
+	s.build(t, "lifted", `echo 'os.environ["REQUIRED"]' >>app.py`)
+	s.rejected(t, command, "KeyError: 'REQUIRED'")
+	s.rejected(t, "echo REQUIRED=1 >>/etc/dona/web.env; "+command, "dona rollout lift web lifted")
+	s.release(t, "lifted", "dona rollout lift web lifted; "+command)
 }
 
 // noStart covers the versions on which the host gives no verdict by itself.

@@ -61,7 +61,7 @@ func TestShipImage(t *testing.T) {
 	s := &shop{isImage: true, source: "--image " + shopImage}
 	s.test(t, []shopStage{
 		{"bad images", (*shop).badImages}, {"lifetime", (*shop).containerLifetime}, {"slow start", (*shop).slowStart},
-		{"workflow and worker", (*shop).workflow},
+		{"workflow and worker", (*shop).workflow}, {"own command", (*shop).ownCommand},
 	})
 }
 
@@ -69,7 +69,7 @@ func TestShipDirectory(t *testing.T) {
 	s := &shop{source: "/mnt/build"}
 	s.test(t, []shopStage{
 		{"bad archives", (*shop).badArchives}, {"names", (*shop).reusedNames}, {"service file", (*shop).serviceFile},
-		{"no start", (*shop).noStart}, {"browser", (*shop).brokenBrowser},
+		{"lifted quarantine", (*shop).liftedQuarantine}, {"no start", (*shop).noStart}, {"browser", (*shop).brokenBrowser},
 	})
 }
 
@@ -240,7 +240,7 @@ func (s *shop) checkSecrecy(t *testing.T, secrets ...string) {
 
 func (s *shop) migrate(t *testing.T) {
 	s.build(t, "v3", "")
-	s.rejected(t, s.command(` --before 'x=local; echo "${x} 100%i $MAIL_KEY"; exit 3'`), "| local 100%i [MAIL_KEY]\n", "was not started")
+	s.rejected(t, s.command(` --before 'x=local; echo "${x} 100%i $MAIL_KEY"; exit 3'`), "| local 100%i [MAIL_KEY]\n", "exited 3", "was not started")
 	s.migrations++
 	for range 2 {
 		s.release(t, "v3", s.typed(t, "Database migrations", 0))
@@ -283,9 +283,21 @@ func (s *shop) rebootWithoutRegistry(t *testing.T) {
 }
 
 func (s *shop) pruning(t *testing.T) {
-	s.build(t, "last", "")
-	s.release(t, "last", s.command(urgently+" --no-fallback"))
-	s.sh(t, "ls /srv/web/mine/file /etc/dona/web@mine.env; test ! -e /srv/web/"+s.names["v1"]+"; test ! -e /etc/dona/web@"+s.names["v3"]+".env")
+	s.build(t, "oldest", "")
+	s.release(t, "oldest", "echo OWN=1 | "+s.command(urgently+" --env-file - --variant oldest"))
+	parts := []string{"ls /srv/web/oldest", "ls /etc/dona/web@oldest.env"}
+	if s.isImage {
+		parts = append(parts, "docker image inspect "+s.sh(t, "docker images -q dona/web:oldest"))
+	}
+	for i := range 5 {
+		s.sh(t, strings.Join(parts, "; "))
+		s.build(t, fmt.Sprint("newer", i), "")
+		s.release(t, fmt.Sprint("newer", i), s.command(urgently+" --no-fallback"))
+	}
+	for _, part := range parts {
+		s.fails(t, part, "No such")
+	}
+	s.sh(t, "ls /srv/web/mine/file /etc/dona/web@mine.env; docker image inspect busybox")
 	versions := strings.Fields(s.sh(t, "ls -A /srv/web | grep -vx mine"))
 	if len(versions) != 7 {
 		t.Errorf("want five promoted versions, a rejected and an undecided one, got %q", versions)

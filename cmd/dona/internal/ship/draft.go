@@ -168,9 +168,6 @@ func (d *Draft) UseImage(ctx context.Context, reference string, pull bool) error
 	if !wasLocal {
 		d.pulled = reference
 	}
-	if warning := image.PlatformWarning(); warning != "" {
-		d.site.warnf("%s", warning)
-	}
 	if err := os.Mkdir(d.Dir(), 0o700); err != nil {
 		return err
 	}

@@ -51,6 +51,9 @@ func (s *Site) Migrate(ctx context.Context, name, command string, output func(li
 	if err != nil {
 		return err
 	}
+	if err := os.RemoveAll(s.statusFile()); err != nil {
+		return err
+	}
 	log, err := os.Create(filepath.Join(s.runtimeDir(), "before.log"))
 	if err != nil {
 		return err
@@ -73,11 +76,15 @@ func (s *Site) Migrate(ctx context.Context, name, command string, output func(li
 		return ctx.Err()
 	case exists(marker):
 		return nil
-	case errors.Is(context.Cause(running), context.Canceled):
-		return fmt.Errorf("it was stopped, so %s was not started", name)
 	}
-	return fmt.Errorf("it failed, so %s was not started (%w)", name, context.Cause(running))
+	if status, err := readOptional(s.statusFile()); err == nil && strings.TrimSpace(status) != "" {
+		return fmt.Errorf("it failed (%s), so %s was not started", strings.TrimSpace(status), name)
+	}
+	return fmt.Errorf("it could not run, so %s was not started; see journalctl -u %s (%w)", name, s.migrationUnit(), context.Cause(running))
 }
+
+// statusFile gets the migration's exit status, which systemd-run does not pass on.
+func (s *Site) statusFile() string { return filepath.Join(s.runtimeDir(), "before.status") }
 
 func (s *Site) migrationCommand(ctx context.Context, name, command, marker, log string) ([]string, error) {
 	properties := []string{
@@ -85,6 +92,7 @@ func (s *Site) migrationCommand(ctx context.Context, name, command, marker, log 
 		"WorkingDirectory=" + s.Dir(name), "EnvironmentFile=" + s.sharedFile(), "EnvironmentFile=-" + s.ownFile(name),
 		"StateDirectory=" + s.Service, "StateDirectoryMode=0700",
 		"StandardOutput=append:" + log, "ExecStartPost=+/bin/touch " + marker,
+		"ExecStopPost=-+/bin/sh -c 'echo $$EXIT_CODE $$EXIT_STATUS >" + s.statusFile() + "'",
 	}
 	words := []string{"/bin/sh", "-c", command}
 	image, err := container.ReadImage(s.Dir(name))

@@ -117,6 +117,7 @@ func (s *Site) removeIfUnused(ctx context.Context, r *record) (removed bool, err
 			return false, nil
 		}
 	}
+	s.note("delete the old version " + r.name)
 	if r.Image != "" {
 		if err := s.engine.Release(ctx, r.Image, container.Tag(s.Service, r.name)); err != nil {
 			return false, err

@@ -122,10 +122,8 @@ func (r *release) install(ctx context.Context) error {
 	if err := r.site.AwaitMigration(ctx); err != nil {
 		return err
 	}
-	if r.image != "" {
-		if err := r.step("get the image "+r.image, func() error { return draft.UseImage(ctx, r.image, r.pull) }); err != nil {
-			return err
-		}
+	if err := r.fetchImage(ctx, draft); err != nil {
+		return err
 	}
 	if err := r.inherit(ctx, draft); err != nil {
 		return err
@@ -152,6 +150,19 @@ func (r *release) fetchFiles(ctx context.Context, draft *ship.Draft) error {
 		return r.step("unpack the archive", func() error { return draft.Unpack(ctx, r.app.Stdin) })
 	}
 	return r.step("copy "+r.source, func() error { return draft.Copy(ctx, r.source) })
+}
+
+func (r *release) fetchImage(ctx context.Context, draft *ship.Draft) error {
+	if r.image == "" {
+		return nil
+	}
+	if err := r.step("get the image "+r.image, func() error { return draft.UseImage(ctx, r.image, r.pull) }); err != nil {
+		return err
+	}
+	if warning := draft.Image.PlatformWarning(); warning != "" {
+		r.app.Warnf("%s", warning)
+	}
+	return nil
 }
 
 // inherit completes the draft from the stable version.
@@ -214,9 +225,6 @@ func (r *release) prune(ctx context.Context) []string {
 		return nil
 	}
 	pruned, err := r.site.Prune(ctx, r.history)
-	if len(pruned) > 0 {
-		r.note("deleted old versions: " + strings.Join(pruned, ", "))
-	}
 	if err != nil {
 		r.app.Warnf("cannot delete old versions: %s", cliapp.OneLine(err))
 	}

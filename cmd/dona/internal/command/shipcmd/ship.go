@@ -50,7 +50,7 @@ func Command(a *cliapp.App, borrowed Borrowed) *cobra.Command {
 		Use:   "ship SERVICE [DIR]",
 		Short: "Install a directory or an image on this server and release it; exit 0 if it serves",
 		Long: `Install DIR, a tar archive from stdin (-) or --image as a version of a site, start it,
-and wait for the verdict. Without any of them, the stable version's content is used. Run it as
+and wait for the verdict. With only --env-file, the stable version's content is used. Run it as
 root on a machine that dona setup has prepared.
 
 The version is named after its content and settings, so you can repeat an interrupted
@@ -74,7 +74,11 @@ Exit codes: 0 it serves, 1 it failed or was rolled back, 7 superseded, 8 approva
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.service = args[0]
-			if len(args) > 1 {
+			switch {
+			case len(args) == 1:
+			case o.back == previous: // --back NAME
+				o.back = args[1]
+			default:
 				o.source = args[1]
 			}
 			o.skipChecks = strings.Join(strings.Fields(o.skipChecks), " ")
@@ -95,7 +99,7 @@ Exit codes: 0 it serves, 1 it failed or was rolled back, 7 superseded, 8 approva
 	f.StringVar(&o.before, "before", "", "shell `COMMAND` to run once before the version starts, such as a migration")
 	f.StringVar(&o.skipChecks, "skip-checks", "", "promote the version as soon as it is healthy, and record this `REASON`")
 	f.BoolVar(&o.noFallback, "no-fallback", false, "after the promotion, send the old versions no request, and stop them")
-	f.StringVar(&o.back, "back", "", "roll back to the previous version, or with --back=`NAME` to that one, and start it if it has stopped")
+	f.StringVar(&o.back, "back", "", "roll back to the version `NAME`, or without a name to the previous one, and start it if it has stopped")
 	f.Lookup("back").NoOptDefVal = previous
 	f.BoolVar(&o.exitOnApproval, "exit-on-approval", false, "exit 8 when a step awaits approval")
 	f.DurationVar(&o.maxWait, "max-wait", 0, "exit 10 if there is no result this long after the start (default: no limit)")
@@ -144,7 +148,7 @@ func (o *options) checkCombination(flags *pflag.FlagSet) error {
 	case remote != "":
 		return cliapp.Usagef("%s does not apply to dona ship; run it on the server, as in: ssh root@SERVER dona ship", remote)
 	case o.back != "" && o.source != "":
-		return cliapp.Usagef("--back installs nothing; to name a version, write --back=NAME")
+		return cliapp.Usagef("--back cannot be combined with a directory or an archive")
 	case o.back != "" && forward != "":
 		return cliapp.Usagef("--back cannot be combined with %s", forward)
 	case o.source != "" && o.image != "":
