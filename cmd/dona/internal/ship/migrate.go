@@ -80,7 +80,7 @@ func (s *Site) Migrate(ctx context.Context, name, command string, output func(li
 	if status, err := readOptional(s.statusFile()); err == nil && strings.TrimSpace(status) != "" {
 		return fmt.Errorf("it failed (%s), so %s was not started", strings.TrimSpace(status), name)
 	}
-	return fmt.Errorf("it could not run, so %s was not started; see journalctl -u %s (%w)", name, s.migrationUnit(), context.Cause(running))
+	return fmt.Errorf("it was stopped or could not run, so %s was not started; see journalctl -u %s (%w)", name, s.migrationUnit(), context.Cause(running))
 }
 
 // statusFile gets the migration's exit status, which systemd-run does not pass on.

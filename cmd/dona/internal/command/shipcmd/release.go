@@ -188,6 +188,8 @@ func describe(draft *ship.Draft) string {
 		return fmt.Sprintf("image %.12s", strings.TrimPrefix(draft.Image.ID, "sha256:"))
 	case tree.Files == 1:
 		return "1 file"
+	case tree.Bytes < 1<<20:
+		return fmt.Sprintf("%d files", tree.Files)
 	default:
 		return fmt.Sprintf("%d files, %.1f MiB", tree.Files, float64(tree.Bytes)/(1<<20))
 	}
