@@ -2,9 +2,11 @@ package setup
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
+	"github.com/dodona-project/dodona/internal/explore"
 )
 
 const (
@@ -35,6 +37,9 @@ func runFlags(site, first Settings) (flags []flag) {
 	}
 	if site.Bake {
 		flags = append(flags, bakeFlag)
+	}
+	if site.WholeSite {
+		flags = append(flags, flag{"--explore-pages", strconv.Itoa(explore.WholeSitePages)})
 	}
 	if site.Explore != "" {
 		flags = append(flags, flag{"--explore", site.Explore})

@@ -67,7 +67,7 @@ func (s sites) withFirst(service string, anyName bool) sites {
 	others = append(others, Settings{
 		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
 		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Explore: old.Explore, Removed: old.Removed,
-		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake, Containers: old.Containers,
+		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake, WholeSite: old.WholeSite, Containers: old.Containers,
 	})
 	for i := range others {
 		if anyName {
@@ -155,6 +155,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 		s.Explore = explore.Links
 		s.ShortLastDrain = true
 		s.Bake = true
+		s.WholeSite = true
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""

@@ -228,3 +228,15 @@ func TestCompareEndsWithinItsLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestRolloutCrawlsAsManyPagesAsAVersionAsksFor(t *testing.T) {
+	s := newSandbox(t, "python3")
+	s.startMTLSHost("web")
+	s.sh(`mkdir v1; for i in $(seq 60); do echo "<a href=$i>Page</a>" >>v1/index.html; mkdir v1/$i; echo "<p>Page $i" >v1/$i/index.html; done
+		cp -r v1 v2; echo '<script src=/gone.js></script>' >>v2/60/index.html`)
+	const run = "dona run web --identity id-web --variant %[1]s --drain-timeout 1s --rehearse %[2]s -- python3 -m http.server -b 127.0.0.1 -d %[1]s {port}"
+	s.start("v1", run, "v1", "--explore links --explore-pages 500")
+	s.sh("dona rollout watch web --variant v1")
+	s.start("v2", run, "v2", "")
+	s.mustPrint(1, "GET /60 on v2 loads /gone.js, which returns 404; it works on v1; the link is on /", "dona rollout watch web --variant v2")
+}

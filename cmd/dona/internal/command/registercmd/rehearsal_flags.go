@@ -18,6 +18,7 @@ func (o *options) addRehearsalFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&e.Rehearse, "rehearse", false, "set rehearse in the service's rollout settings, so that Dodona compares versions with its own safe GET requests")
 	flags.StringVar(&e.RehearseURL, "rehearse-url", "", "public `URL` of the site, for rehearsals before a proxy has seen a visitor")
 	flags.StringVar(&e.Explore, "explore", "", "links also rehearses the pages that the site links to, browser also opens them in Chromium, and none does neither; requires --rehearse")
+	flags.Uint32Var(&e.ExplorePages, "explore-pages", 0, "the `number` of pages that links and sitemaps may add to a rehearsal (default: the last value, or 40); requires --rehearse")
 	flags.Func("bake", "promote a quiet site after its rehearsal, and keep the replaced version as a fallback until visitors have used the new one, for at most this `duration`; 0 turns it off; requires --rehearse", o.setBake)
 }
 
@@ -46,7 +47,7 @@ func (o *options) applyDefaults(flags *pflag.FlagSet, defaults string) error {
 	}
 	if !e.Rehearse {
 		e.RehearseURL, e.Explore = own.RehearseURL, own.Explore
-		e.BakeSeconds = own.BakeSeconds
+		e.ExplorePages, e.BakeSeconds = own.ExplorePages, own.BakeSeconds
 	}
 	return nil
 }
@@ -59,12 +60,17 @@ func (o *options) checkRehearsal() error {
 	if err := explore.CheckMode(e.Explore); err != nil {
 		return cliapp.Usagef("--explore %v", err)
 	}
+	if err := explore.CheckPages(e.ExplorePages); err != nil {
+		return cliapp.Usagef("--explore-pages %v", err)
+	}
 	switch {
 	case e.Rehearse:
 	case e.RehearseURL != "":
 		return cliapp.Usagef("--rehearse-url requires --rehearse")
 	case e.Explore != "":
 		return cliapp.Usagef("--explore requires --rehearse")
+	case e.ExplorePages > 0:
+		return cliapp.Usagef("--explore-pages requires --rehearse")
 	case e.BakeSeconds != nil && *e.BakeSeconds > 0:
 		return cliapp.Usagef("--bake requires --rehearse")
 	}
