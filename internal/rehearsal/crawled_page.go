@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"path"
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -118,7 +119,9 @@ func (r *run) failedBefore(p *page) bool {
 // That difference is accepted, or a server in front of both versions serves the directory.
 func (r *run) newlyMissingScripts(canary *fetch.View) []fetch.BrokenAsset {
 	return slices.DeleteFunc(canary.BrokenFiles(), func(a fetch.BrokenAsset) bool {
-		return !a.IsScript || r.crawl.toleratedScripts[discover.TopDirectory(a.Path)]
+		top := discover.TopDirectory(a.Path)
+		isServedElsewhere := r.crawl.tolerated[top] && !r.crawl.assetDirectories[top]
+		return !a.IsScript || isServedElsewhere || r.crawl.tolerated[path.Dir(a.Path)]
 	})
 }
 

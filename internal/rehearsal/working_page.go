@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"path"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -74,13 +75,17 @@ func (r *run) rememberServed(p *page, canary *fetch.View) {
 	for _, kind := range []string{"", discover.Kind(p.URL)} {
 		r.crawl.served[kind] = cmp.Or(r.crawl.served[kind], p)
 	}
+	broken := map[string]bool{}
+	for _, a := range canary.BrokenFiles() {
+		broken[a.Path] = true
+		r.crawl.tolerated[discover.TopDirectory(a.Path)] = true
+		r.crawl.tolerated[path.Dir(a.Path)] = path.Dir(a.Path) != "/"
+	}
 	for _, a := range canary.Assets {
-		if !p.Crawled && classify.SameHost(a.URL, canary.URL) {
+		wasLoaded := !p.Crawled && !canary.Loaded.Incomplete && classify.SameHost(a.URL, canary.URL)
+		if wasLoaded && !broken[a.URL.EscapedPath()] {
 			r.crawl.assetDirectories[discover.TopDirectory(a.URL.Path)] = true
 		}
-	}
-	for _, a := range canary.BrokenFiles() {
-		r.crawl.toleratedScripts[discover.TopDirectory(a.Path)] = true
 	}
 	if r.explorer.Browser != nil && canary.IsHTML() {
 		r.rememberTemplate(p, canary)

@@ -66,17 +66,17 @@
     return elements.filter(isShown).map((element) => element.innerText ?? "");
   }
 
-  // showEverything renders what a visitor sees after scrolling, and after the page has faded in.
+  // showEverything renders what a visitor sees only after scrolling.
   function showEverything(all) {
     const isSkipped = (element) => getComputedStyle(element).contentVisibility === "auto";
     for (const element of select(all, "*").filter(isSkipped)) {
       element.style?.setProperty("content-visibility", "visible", "important");
     }
-    for (const animation of document.getAnimations()) {
-      if (animation.playbackRate > 0 && Number.isFinite(animation.effect?.getComputedTiming().endTime)) {
-        animation.finish();
-      }
-    }
+  }
+
+  function mayBeFadingIn() {
+    const willEnd = (animation) => Number.isFinite(animation.effect?.getComputedTiming().endTime);
+    return document.getAnimations().some((animation) => animation.playState === "running" && willEnd(animation));
   }
 
   // hasTextInWindow is false for a page that starts with a video, for example, which is not loaded.
@@ -168,7 +168,7 @@
           links: links(all),
           noFollow: Boolean(document.querySelector(noFollow)),
           controls: select(all, controls).filter(isVisible).length,
-          textInWindow: hasTextInWindow(),
+          textInWindow: hasTextInWindow() && !mayBeFadingIn(),
           password: Boolean(loginFields(all).password),
           styleRules: sheets.reduce((sum, sheet) => sum + ruleCount(sheet), 0),
           emptySheets: sheets.filter((sheet) => sheet.href && ruleCount(sheet) === 0).map((sheet) => sheet.href),
