@@ -52,7 +52,7 @@ var (
 
 // flagGroups divides long lists of flags.
 var flagGroups = map[string][]helpGroup{
-	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore bake"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona register": {{"Application", "variant address"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
 		{"Serving", "listen service sites sticky compress no-via cache-dir"},
@@ -69,6 +69,12 @@ var flagGroups = map[string][]helpGroup{
 		{"Containers", "engine port"},
 		{"Proxy, for all sites", "listen access-log trusted-proxy acme-url acme-email"},
 		{"More machines", "advertise invite join"},
+	},
+	"dona compare": {
+		{"Pages", "file service path exclude pages ignore-robots accept"},
+		{"Access", "site old-header new-header"},
+		{"Browser", "explore browser no-sandbox"},
+		{"Reports", "report markdown"},
 	},
 	"dona ship": {
 		{"Version", "image pull env-file variant back"},

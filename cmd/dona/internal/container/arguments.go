@@ -51,6 +51,18 @@ func mountSources(args []string) (sources []string) {
 	return sources
 }
 
+func mountTargets(args []string) (targets []string) {
+	for _, value := range flagValues(args, "-v", "--volume") {
+		parts := strings.Split(value, ":")
+		targets = append(targets, path.Clean(parts[min(1, len(parts)-1)]))
+	}
+	for _, value := range flagValues(args, "--mount", "--tmpfs") {
+		target, _, _ := strings.Cut(option(value, "target", "destination", "dst"), ":")
+		targets = append(targets, path.Clean(target))
+	}
+	return targets
+}
+
 // Warnings describes what is unsafe about a user's own command, if that starts a container.
 func Warnings(command []string) (warnings []string) {
 	// The command may be the script of sh -c.

@@ -3,6 +3,7 @@ package container
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -77,5 +78,19 @@ func TestWarnings(t *testing.T) {
 		if !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("%s: got %q, want %q", command, got, want)
 		}
+	}
+}
+
+func TestTemporaryVolumes(t *testing.T) {
+	engine := Engine(func(context.Context, ...string) (string, error) {
+		return `{"Config": {"Volumes": {"/data/": {}, "/cache": {}, "/tmp": {}, "/uploads": {}}}}`, nil
+	})
+	image, err := engine.Inspect(t.Context(), "web")
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec := &Spec{flags: strings.Fields("-v /uploads:/data:ro --mount src=cache,dst=/cache --tmpfs /tmp:size=1m")}
+	if got := spec.TemporaryVolumes(image); !slices.Equal(got, []string{"/uploads"}) {
+		t.Errorf("got %q", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -24,6 +25,7 @@ type Image struct {
 
 	architecture string
 	tags         []string
+	volumes      []string // the paths of VOLUME
 }
 
 // ReadImage returns the image of a version's directory, or nil if the version is not an image.
@@ -79,7 +81,7 @@ func (e Engine) Inspect(ctx context.Context, reference string) (*Image, error) {
 	var found struct {
 		ID, Architecture      string
 		RepoTags, RepoDigests []string
-		Config                struct{ ExposedPorts map[string]struct{} }
+		Config                struct{ ExposedPorts, Volumes map[string]struct{} }
 	}
 	if err := json.Unmarshal([]byte(out), &found); err != nil {
 		return nil, fmt.Errorf("docker image inspect: %w", err)
@@ -98,6 +100,7 @@ func (e Engine) Inspect(ctx context.Context, reference string) (*Image, error) {
 		}
 	}
 	slices.Sort(image.Ports)
+	image.volumes = slices.Sorted(maps.Keys(found.Config.Volumes))
 	return image, nil
 }
 
@@ -131,7 +134,7 @@ func (e Engine) Release(ctx context.Context, id, tag string) error {
 	if image == nil || image.ID != id {
 		return err
 	}
-	if _, err := e(ctx, "rmi", "--", tag); err != nil {
+	if _, err := e(ctx, "rmi", "--", tag); err != nil && !isMissing(err) { // another site may have shipped it too
 		return err
 	}
 	// The digest from a registry keeps an image without tags.

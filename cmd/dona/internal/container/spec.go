@@ -74,6 +74,13 @@ func (e Engine) NewSpec(ctx context.Context, service string, image *Image, varia
 	return &Spec{image: image.ID, port: port, flags: append(flags, args...), command: command}, nil
 }
 
+// TemporaryVolumes returns the volumes of an inspected image on which nothing is mounted. The engine
+// deletes their data with the container.
+func (s *Spec) TemporaryVolumes(image *Image) []string {
+	targets := mountTargets(s.flags)
+	return slices.DeleteFunc(slices.Clone(image.volumes), func(volume string) bool { return slices.Contains(targets, path.Clean(volume)) })
+}
+
 // IsPort reports whether text is a port number.
 func IsPort(text string) bool {
 	port, err := strconv.ParseUint(text, 10, 16)

@@ -91,8 +91,10 @@ func (s *Site) migrationCommand(ctx context.Context, name, command, marker, log 
 		"Type=oneshot", "User=" + s.unit.user, fmt.Sprint("Group=", s.unit.group), "NoNewPrivileges=yes",
 		"WorkingDirectory=" + s.Dir(name), "EnvironmentFile=" + s.sharedFile(), "EnvironmentFile=-" + s.ownFile(name),
 		"StateDirectory=" + s.Service, "StateDirectoryMode=0700",
-		"StandardOutput=append:" + log, "ExecStartPost=+/bin/touch " + marker,
-		"ExecStopPost=-+/bin/sh -c 'echo $$EXIT_CODE $$EXIT_STATUS >" + s.statusFile() + "'",
+		"StandardOutput=append:" + log,
+		// These commands run as root. With the prefix "+" instead, systemd 252 would forget them at a reload.
+		"PermissionsStartOnly=yes", "ExecStartPost=/bin/touch " + marker,
+		"ExecStopPost=-/bin/sh -c 'echo $$EXIT_CODE $$EXIT_STATUS >" + s.statusFile() + "'",
 	}
 	words := []string{"/bin/sh", "-c", command}
 	image, err := container.ReadImage(s.Dir(name))

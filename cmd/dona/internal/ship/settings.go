@@ -38,6 +38,9 @@ func (d *Draft) Configure(ctx context.Context, stable string, changes map[string
 	if err != nil {
 		return err
 	}
+	for _, volume := range spec.TemporaryVolumes(d.Image) {
+		s.warnf("the data in the image's volume %s is deleted at every restart and release; to keep it, add -v NAME:%[1]s to %s in %s", volume, container.ArgsVariable, s.sharedFile())
+	}
 	return s.engine.Check(ctx, spec, "dona-check_"+s.Service)
 }
 

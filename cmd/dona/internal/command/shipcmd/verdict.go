@@ -164,6 +164,7 @@ func (r *release) watch(ctx context.Context) error {
 	r.app.Screen.Keep()
 	switch {
 	case errors.Is(err, context.Canceled):
+		r.note("the release of " + r.name + " continues; repeat the command to follow it, or run: dona rollout abort " + r.service)
 		return cmp.Or(promoteErr, err)
 	case cliapp.HasKind(err, "ENDED"):
 		r.afterRejection(ctx)
