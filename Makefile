@@ -191,7 +191,7 @@ test-apps: ## release real applications, with and without mistakes; resumes; acc
 
 .PHONY: test-guides
 test-guides: dist-quick ## follow the website and Kubernetes guides with real sites; part of test-apps; requires root on Debian, pip and micromamba
-	@.ci/install $(SETUP_TOOLS) $(KUBE_TOOLS) node npm
+	@.ci/install $(SETUP_TOOLS) $(KUBE_TOOLS) node npm ps
 	@GO='$(GO)' .ci/apps guides
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
