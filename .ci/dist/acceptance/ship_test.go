@@ -68,8 +68,8 @@ func TestShipImage(t *testing.T) {
 func TestShipDirectory(t *testing.T) {
 	s := &shop{source: "/mnt/build"}
 	s.test(t, []shopStage{
-		{"bad archives", (*shop).badArchives}, {"names", (*shop).reusedNames}, {"service file", (*shop).serviceFile},
-		{"lifted quarantine", (*shop).liftedQuarantine}, {"no start", (*shop).noStart}, {"browser", (*shop).brokenBrowser},
+		{"bad archives", (*shop).badArchives}, {"names", (*shop).reusedNames}, {"lifted quarantine", (*shop).liftedQuarantine},
+		{"service file", (*shop).serviceFile}, {"no start", (*shop).noStart}, {"browser", (*shop).brokenBrowser},
 	})
 }
 

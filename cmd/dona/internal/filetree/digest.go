@@ -8,6 +8,9 @@ import (
 	"sync"
 )
 
+// batches lets the writer continue while the hasher waits for a core.
+const batches = 4
+
 // A hasher computes the digest of a tree on another core. The digest is the sum of the hashes of all
 // entries, because their order differs between archives, and sorting them would take memory.
 type hasher struct {
@@ -25,8 +28,10 @@ type batch struct {
 }
 
 func newHasher() *hasher {
-	h := &hasher{full: make(chan batch), spare: make(chan batch, 2)}
-	h.spare <- batch{}
+	h := &hasher{full: make(chan batch, batches), spare: make(chan batch, batches)}
+	for range batches - 1 {
+		h.spare <- batch{}
+	}
 	result := make(chan string)
 	go func() { result <- h.sum() }()
 	h.digest = sync.OnceValue(func() string {

@@ -67,7 +67,7 @@ func walk(ctx context.Context, dir string, visit visitor) error {
 }
 
 func walkDirectory(ctx context.Context, dir *os.Root, prefix string, visit visitor) error {
-	list, err := dir.Open(".")
+	list, err := dir.OpenFile(".", os.O_RDONLY|fastOpen, 0)
 	if err != nil {
 		return err
 	}

@@ -248,7 +248,7 @@ func TestConstantMemory(t *testing.T) {
 	}
 	check(t, w.WriteHeader(&tar.Header{Name: "large", Size: 32 << 20}))
 	for i := range 32 {
-		if i == 31 && liveHeap()-before > 4<<20 {
+		if i == 31 && liveHeap()-before > 5<<20 {
 			t.Errorf("the heap has grown by %d bytes", liveHeap()-before)
 		}
 		_, err := w.Write(chunk)

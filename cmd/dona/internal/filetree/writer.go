@@ -20,6 +20,7 @@ type writer struct {
 	Options
 	names  []string   // the path of the current directory
 	open   []*os.Root // the tree's root, and then one for each of names
+	handle *os.File   // of the current directory; nil until a file is written there
 	masked bool       // the umask changes the modes of new entries
 	buffer []byte
 
@@ -110,6 +111,9 @@ func (w *writer) enter(parts []string) error {
 	for shared < min(len(parts), len(w.names)) && parts[shared] == w.names[shared] {
 		shared++
 	}
+	if shared == len(parts) && shared == len(w.names) {
+		return nil
+	}
 	w.leave(shared)
 	for i := shared; i < len(parts); i++ {
 		if err := w.makeDirectory(path.Join(parts[:i+1]...)); err != nil {
@@ -126,6 +130,10 @@ func (w *writer) enter(parts []string) error {
 }
 
 func (w *writer) leave(depth int) {
+	if w.handle != nil {
+		w.handle.Close()
+		w.handle = nil
+	}
 	for _, dir := range w.open[depth+1:] {
 		dir.Close()
 	}
@@ -198,11 +206,7 @@ func (w *writer) addFile(e entry, content io.Reader) error {
 	if isAppleDouble(base, head) {
 		return nil
 	}
-	var file *os.File
-	err := w.create(base, func() (err error) {
-		file, err = w.current().OpenFile(base, os.O_WRONLY|os.O_CREATE|os.O_EXCL|fastOpen, e.kind.mode())
-		return err
-	})
+	file, err := w.createFile(base, e.kind.mode())
 	if err != nil {
 		return err
 	}
@@ -213,14 +217,23 @@ func (w *writer) addFile(e entry, content io.Reader) error {
 		_, err = io.CopyBuffer(both, io.LimitReader(content, rest), w.buffer)
 	}
 	if err == nil && w.masked {
-		err = file.Chmod(e.kind.mode())
-	}
-	if err := errors.Join(err, file.Close()); err != nil {
-		return err
+		err = w.current().Chmod(base, e.kind.mode())
 	}
 	w.summary.Files++
-	// Compiled Python files and the ETags of static files depend on this time.
-	return w.current().Chtimes(base, e.modified, e.modified)
+	return errors.Join(err, file.finish(e.modified))
+}
+
+func (w *writer) createFile(base string, mode fs.FileMode) (file output, err error) {
+	if w.handle == nil {
+		if w.handle, err = w.current().OpenFile(".", os.O_RDONLY|fastOpen, 0); err != nil {
+			return file, err
+		}
+	}
+	err = w.create(base, func() (err error) {
+		file, err = createOutput(w.handle, base, mode)
+		return err
+	})
+	return file, err
 }
 
 // isAppleDouble recognizes the files in which the tar of macOS stores extended attributes.
