@@ -58,7 +58,8 @@ func (s *shop) twoAtOnce(t *testing.T) {
 	s.build(t, "twice", "")
 	s.migrations++
 	command := s.command(" --before ./migrate")
-	s.release(t, "twice", command+" & "+command+"; wait $!")
+	const reloads = "for _ in $(seq 10); do systemctl daemon-reload; sleep 1; done & " // as other sites' releases do
+	s.release(t, "twice", reloads+command+" & "+command+"; wait $!")
 
 	// The earlier version never becomes healthy, so it cannot finish first.
 	s.build(t, "later", "")
