@@ -216,6 +216,12 @@ func TestBrowserOpensChangedPagesAndOneOfEachKind(t *testing.T) {
 	if want := []string{"/", "/blog/2026/a", "/docs/a", "/docs/l"}; !slices.Equal(opened, want) {
 		t.Errorf("opened %q, want %q", opened, want)
 	}
+	order := func(path, agent string) int {
+		return slices.IndexFunc(tr.requests, func(r *http.Request) bool { return r.URL.Path == path && strings.Contains(r.UserAgent(), agent) })
+	}
+	if order("/docs/a", "Chrome") < order("/blog/2026/b", "") {
+		t.Error("the browser opened a linked page before the crawl had ended")
+	}
 	if len(result.Changed) != 1 || result.Changed[0].Canary == nil || result.FirstPage.Stable == nil {
 		t.Errorf("got %d changes, or pictures are missing", len(result.Changed))
 	}

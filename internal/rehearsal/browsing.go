@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
@@ -124,26 +125,50 @@ func templateOf(p *page, w *fetch.View) string {
 	return template
 }
 
-// mayRepeatTemplate reports whether the markup may show that the browser need not open a representative page.
-func (r *run) mayRepeatTemplate(p *page) bool {
+// startsWithMarkup reports whether a page's markup decides if, and when, the browser opens it.
+func (r *run) startsWithMarkup(p *page) bool {
 	isRepresentative := p.IsLinked() && !p.Crawled && !discover.HasInnerRoute(p.URL)
-	return r.options.BothVersions && isRepresentative && r.openedKinds[discover.Kind(p.URL)]
+	return r.options.BothVersions && r.explorer.Browser != nil && isRepresentative
 }
 
-// openUnlessUnchanged opens a page in the browser, unless both its markup and its code are unchanged.
-func (r *run) openUnlessUnchanged(ctx context.Context, p *page, canary *fetch.View) {
+// openIfDue opens such a page, unless both its markup and its code are unchanged. Local versions
+// are crawled first, because that finds most broken pages in seconds.
+func (r *run) openIfDue(ctx context.Context, p *page, canary *fetch.View) {
 	isUnchanged := p.Reference.Content == canary.Content && r.staticTemplates[templateOf(p, canary)]
-	if isUnchanged && !canary.IsShell() {
+	p.awaitsBrowser = r.options.Unpaced && !r.crawl.isSurveyed
+	if (isUnchanged || p.awaitsBrowser) && !canary.IsShell() {
 		return
 	}
 	p.InBrowser = true
 	r.canary.Render(ctx, p.Target, canary, p.ExpectedText())
 }
 
+// selectAfterSurvey returns the next pages for the browser: first the representative ones that have
+// waited for it. After a difference, it gets only the usual time to complete the list.
+func (r *run) selectAfterSurvey(ctx context.Context) (pages []*page) {
+	r.crawl.isSurveyed = true
+	if r.explorer.Browser == nil {
+		return nil
+	}
+	r.reportUntil = r.began.Add(r.scaled(reportTime))
+	if r.hasDifference() && time.Now().After(r.reportUntil) {
+		r.note("the browser stopped after a difference, so more pages may differ")
+		return nil
+	}
+	pages = r.pagesWhere(func(p *page) bool { return p.awaitsBrowser && p.matched && !p.InBrowser })
+	for _, p := range pages {
+		p.awaitsBrowser, p.matched, p.cause = false, false, noTime
+	}
+	if len(pages) > 0 {
+		return pages
+	}
+	return r.selectCrawledForBrowser(ctx)
+}
+
 // selectCrawledForBrowser prefers the pages that have changed or are new, then one of each kind, and
 // then those that show nothing without a browser.
 func (r *run) selectCrawledForBrowser(ctx context.Context) (pages []*page) {
-	if r.explorer.Browser == nil || r.obstacle(ctx) != "" {
+	if r.obstacle(ctx) != "" {
 		return nil
 	}
 	changed := map[string]bool{}
@@ -158,7 +183,7 @@ func (r *run) selectCrawledForBrowser(ctx context.Context) (pages []*page) {
 		for _, p := range r.pages {
 			isCandidate := p.Crawled && p.isHTML && !p.InBrowser
 			if isCandidate && r.crawl.opened < maxOpened && isWanted(p) {
-				p.InBrowser, p.Reference = true, nil
+				p.InBrowser, p.Reference, p.cause = true, nil, noTime
 				r.openedKinds[discover.Kind(p.URL)] = true
 				r.crawl.opened++
 				pages = append(pages, p)

@@ -40,9 +40,10 @@ type crawl struct {
 	kinds    map[string]int
 	tested   map[linkKey]linkResult
 
-	ended   cause // why the remaining pages were not requested
-	blocked int
-	opened  int
+	ended      cause // why the remaining pages were not requested
+	blocked    int
+	opened     int
+	isSurveyed bool
 
 	served           map[string]*page // one page of each kind that the canary has served
 	tolerated        map[string]bool  // the directories, and top directories, of missing files that are no difference
@@ -64,7 +65,7 @@ func (r *run) extraCrawlTime() time.Duration {
 	if !r.options.BothVersions {
 		return 0
 	}
-	return time.Duration(r.crawl.limit) * timePerPage
+	return time.Duration(r.crawl.limit)*timePerPage + r.scaled(pageTime)
 }
 
 // shouldCrawl is false if the crawl could not change the result of a rollout, or has no baseline.
@@ -84,15 +85,17 @@ func (r *run) crawlSite(ctx context.Context) {
 	defer cancel()
 	r.beginUntil = time.Now().Add(available)
 	if r.options.BothVersions {
-		r.reportUntil = r.beginUntil
 		r.returnUndecided()
 	}
 	r.readSitemaps(ctx)
 	for {
+		if r.options.BothVersions {
+			r.reportUntil = r.beginUntil
+		}
 		r.markTaken()
 		pages := r.survey(ctx)
 		if len(pages) == 0 {
-			pages = r.selectCrawledForBrowser(ctx)
+			pages = r.selectAfterSurvey(ctx)
 		}
 		if len(pages) == 0 && len(r.open) == 0 {
 			return
@@ -101,8 +104,10 @@ func (r *run) crawlSite(ctx context.Context) {
 			r.finishProbes(ctx) // a page that recovers may have further links
 		}
 		r.sweep(ctx, r.probesFor(pages))
-		for _, p := range slices.DeleteFunc(pages, r.isOpen) {
-			p.Reference.Release()
+		for _, p := range pages {
+			if p.Crawled && !r.isOpen(p) {
+				p.Reference.Release()
+			}
 		}
 	}
 }

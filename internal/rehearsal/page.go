@@ -69,6 +69,7 @@ type page struct {
 	failsOnStable      bool
 	hasChanged         bool
 	isHTML             bool
+	awaitsBrowser      bool
 	announced          bool
 }
 

@@ -54,7 +54,7 @@ func (r *run) attempt(ctx context.Context, t *probe) {
 	}
 	r.reportProgress()
 	p := t.page
-	if t.began.IsZero() && r.mayRepeatTemplate(p) {
+	if t.began.IsZero() && r.startsWithMarkup(p) {
 		p.InBrowser = false
 	}
 	t.began = cmp.Or(t.began, time.Now())
@@ -87,8 +87,8 @@ func (r *run) pauseAfter(t *probe) time.Duration {
 
 // evaluate advances a probe with a view of the canary, once the page has a reference.
 func (r *run) evaluate(ctx context.Context, t *probe, canary *fetch.View) {
-	if !t.page.InBrowser && r.mayRepeatTemplate(t.page) {
-		r.openUnlessUnchanged(ctx, t.page, canary)
+	if !t.page.InBrowser && r.startsWithMarkup(t.page) {
+		r.openIfDue(ctx, t.page, canary)
 	}
 	found, known := r.compare(ctx, t, canary)
 	r.addLinks(t.page, canary)

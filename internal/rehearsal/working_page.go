@@ -150,7 +150,9 @@ func (r *run) recordChange(ctx context.Context, p *page, canary *fetch.View) {
 	p.hasChanged = r.changes.Compare(r.nameOf(p), remark, lines, func() report.Pair {
 		return report.Pair{Stable: r.reload(ctx, r.stable, p, stable, rendered), Canary: r.reload(ctx, r.canary, p, canary, rendered)}
 	})
-	stable.Lines = nil
+	if !p.awaitsBrowser {
+		stable.Lines = nil
+	}
 }
 
 // reload returns the lines of a second request, or those of the first if that fails.

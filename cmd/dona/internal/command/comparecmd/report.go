@@ -71,7 +71,7 @@ func (r *result) writeSummary(d document) {
 	}
 	d.paragraph(r.totals())
 	for _, gap := range r.Coverage.Skipped {
-		examples := slices.Clone(gap.Examples)
+		examples := slices.Clone(gap.Examples[:min(len(gap.Examples), markdownItems-1)])
 		if more := gap.Count - len(examples); more > 0 {
 			examples = append(examples, report.Plural(more, "page")+" not named here")
 		}
