@@ -326,7 +326,8 @@ func TestHollowResults(t *testing.T) {
 
 	absolute := site{"/": document(linksTo("https://www.example.org/a", "https://www.example.org/b"))}
 	tr := comparisonOf(absolute, absolute)
-	if tr.run(t); tr.result.OtherSite != "https://www.example.org" {
+	tr.run(t)
+	if tr.result.OtherSite != "https://www.example.org" {
 		t.Errorf("the other site is %q", tr.result.OtherSite)
 	}
 

@@ -55,9 +55,7 @@ func (r *run) lostLinks(ctx context.Context, p *page, canary *fetch.View) *rules
 			return &rules.Loss{Symptom: symptom, What: "has dead links in place of working ones, such as " + dead[0].Link + ", which " + dead[0].Reason}
 		}
 	}
-	for _, link := range dead {
-		r.dead = append(r.dead, link)
-	}
+	r.dead = append(r.dead, dead...)
 	return nil
 }
 

@@ -210,9 +210,9 @@ func (r *Response) read(resp *http.Response, limit int64) (err error) {
 // mayFollow reports whether a page may lead to a URL.
 func (v *Variant) mayFollow(p *Target, from, to *url.URL) bool {
 	isSafe := safepath.Safe(to.Path, v.Settings.Exclude) && safepath.SafeQuery(to.RawQuery)
+	isLikeALink := safepath.SafePublicLink(to) || to.RequestURI() == from.RequestURI()+"/"
 	// Every visitor follows the first page's redirects.
-	isPublic := p.First || p.Crawled && (safepath.SafePublicLink(to) || to.RequestURI() == from.RequestURI()+"/")
-	if isPublic {
+	if p.First || p.Crawled && isLikeALink {
 		isSafe = !safepath.Excluded(to.Path, v.Settings.Exclude)
 	}
 	mayCrawl := p.Robots == nil || p.Robots.Allows(to)

@@ -172,7 +172,8 @@ func (v *Variant) testAsset(ctx context.Context, w *View, a Asset, key assetKey)
 	exclude := v.Settings.Exclude
 	isStatic := classify.StaticExtension(a.URL.Path) != "" // its name may contain a hash, or any word
 	isRequired := v.explorer.Explores && a.kind != image   // every visitor of the page requests it
-	allowed := (isStatic || isRequired) && !safepath.Excluded(a.URL.Path, exclude) || safepath.Safe(a.URL.Path, exclude)
+	mayHaveAnyName := isStatic || isRequired
+	allowed := mayHaveAnyName && !safepath.Excluded(a.URL.Path, exclude) || safepath.Safe(a.URL.Path, exclude)
 	switch {
 	case classify.IsLocal(a.URL) && !classify.IsLocal(w.URL):
 		return &assetResult{problem: OnOwnMachine}
