@@ -85,6 +85,7 @@ type Variant struct {
 	FirstServed     map[string]*Target // by endpoint
 	assets          map[assetKey]*assetResult
 	assetsForgotten time.Time
+	latest          reading
 }
 
 // NewVariants returns both sides of a rehearsal of some pages. The caller sets their names and endpoints.

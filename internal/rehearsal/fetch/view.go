@@ -42,7 +42,7 @@ func (v *Variant) View(ctx context.Context, endpoint string, p *Target) *View {
 	if v.UsesForm(p) {
 		return v.viewInSession(ctx, endpoint, p)
 	}
-	w := v.Summarize(p, v.Request(ctx, endpoint, p))
+	w := v.summarizeOnce(p, v.Request(ctx, endpoint, p))
 	if p.First {
 		v.DeniesFirstPage = w.Symptom == classify.Denied || w.RedirectKind() == classify.ToOtherSite
 	}
@@ -50,6 +50,25 @@ func (v *Variant) View(ctx context.Context, endpoint string, p *Target) *View {
 		v.FirstServed[endpoint] = p
 	}
 	return w
+}
+
+// A reading is the latest body that View has parsed.
+type reading struct {
+	page     *Target
+	response Response
+	view     View
+}
+
+// summarizeOnce does not parse the same body again, which a series of requests often returns.
+func (v *Variant) summarizeOnce(p *Target, r Response) *View {
+	if v.latest.page != p || !v.latest.response.HasSameContent(&r) {
+		v.latest = reading{p, r, *v.Summarize(p, r)}
+	}
+	w := v.latest.view
+	w.CORS = grantOf(r.header, p.CorsOrigin)
+	r.Body, r.header = nil, nil
+	w.Response = r
+	return &w
 }
 
 // Request returns the response for a page, with its body.
