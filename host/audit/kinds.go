@@ -28,7 +28,7 @@ var kinds = func() map[string][]string {
 		"flag.history.delete": "flag reason",
 		"rollout.start": "id canary stable steps step_seconds max_error_percent min_requests queries supersede retry max_latency_ms max_latency_ratio compare_stable failure_statuses success_statuses " +
 			"latency_percentile max_crashes hang_seconds progress_deadline_seconds abort_on_deadline reshuffle warmup_seconds routes no_traffic min_capacity_percent auto standby_seconds evidence_wait_seconds " +
-			"rehearse rehearse_paths rehearse_exclude accept explore explore_pages explore_login bake_seconds",
+			"rehearse rehearse_paths rehearse_exclude accept explore explore_pages explore_login bake_seconds inspect",
 		"weights.set":        "weights reason",
 		"rollout.step":       rolloutKeys,
 		"rollout.redraw":     rolloutKeys,

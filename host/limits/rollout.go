@@ -97,6 +97,9 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Field: "explore_login", Key: "explore_login", Value: &r.ExploreLogin, Safeguard: true,
 		Description: "A test account, with which the rehearsal also opens rehearse_paths. Its password is the host's secret plugins.analysis.dona-rehearsal.secrets.SERVICE.",
 	}, {
+		Field: "inspect", Key: "inspect", Value: &r.Inspect,
+		Description: "Compare the kinds of responses and their JSON fields, and warn about new uncaught errors in the output of dona run. Default: the value that dona run last gave, or false.",
+	}, {
 		Field: "accept", Key: "accept", Value: &r.Accept, Max: comparison.MaxAccepted,
 		Description: "Intended differences from stable, such as not-found:GET /old or denied:/admin/**. A rollout section with only this key keeps the other stored settings.",
 	}, {

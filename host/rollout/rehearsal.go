@@ -55,15 +55,16 @@ func checkRehearsal(req *donav1.StartRolloutRequest) error {
 	return nil
 }
 
-// rehearsalInput returns nil for a rollout that does not rehearse. The paths and the explore setting
+// rehearsalInput returns nil for a rollout that does not rehearse. The paths, explore and inspect
 // in the service's template also apply to a rollout that an operator starts, and to a dry run.
 func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav1.StartRolloutRequest) (*pluginv1.Rehearsal, error) {
 	if !spec.GetRehearse() {
 		return nil, nil
 	}
 	if c.variants.Records != nil {
-		template, err := c.variants.Records.RolloutTemplate(tx, service)
-		if err != nil {
+		template, templateErr := c.variants.Records.RolloutTemplate(tx, service)
+		history, err := c.variants.Records.VariantHistory(tx, service)
+		if err := cmp.Or(templateErr, err); err != nil {
 			return nil, err
 		}
 		spec = proto.CloneOf(spec)
@@ -71,6 +72,7 @@ func (c *Controller) rehearsalInput(tx store.ReadTx, service string, spec *donav
 		spec.RehearseExclude = union(spec.RehearseExclude, template.GetRehearseExclude())
 		spec.Explore = cmp.Or(spec.Explore, template.GetExplore())
 		spec.ExplorePages = cmp.Or(spec.ExplorePages, template.GetExplorePages())
+		spec.Inspect = cmp.Or(spec.Inspect, new(rollouts.Inspects(nil, template, history)))
 	}
 	list, listErr := pages.List(tx, service, spec)
 	accepted, acceptedErr := rollouts.Accepted(tx, service, spec.CanaryVariant)

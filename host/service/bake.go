@@ -37,14 +37,6 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 // trialShare is how many reads callers up to 0.6.0 send to the old version during a test, in basis points.
 const trialShare = 1000
 
-// routeWatch is set whenever callers sample, which tells them that this host evaluates their copies.
-func routeWatch(weights []*donav1.VariantWeight, history *statev1.VariantHistory) *donav1.RouteWatch {
-	if len(weights) == 0 || weights[0].VisitorKey == "" {
-		return nil
-	}
-	return cmp.Or(history.GetSuspicions().GetWatch(), &donav1.RouteWatch{})
-}
-
 // noteBakeChange starts or stops the sampling that a bake requires, for the next template, which may be nil.
 func (p *Plane) noteBakeChange(tx store.Tx, service string, next *donav1.StartRolloutRequest) error {
 	history, err := p.VariantHistory(tx, service)

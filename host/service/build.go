@@ -178,7 +178,10 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 	}
 	config.Weights = weights.Weights
 	config.Preview = previewTarget(weights)
-	config.RouteWatch = routeWatch(weights.Weights, history)
+	config.RouteWatch, err = routeWatch(tx, service, weights.Weights, history)
+	if err != nil {
+		return err
+	}
 	config.Rehearsal, err = rehearsalSettings(tx, service, weights.Weights)
 	if err != nil {
 		return err

@@ -35,6 +35,9 @@ func (p *Plane) PutRolloutTemplate(tx store.Tx, service string, template *donav1
 	if err := p.noteBakeChange(tx, service, template); err != nil {
 		return err
 	}
+	if err := p.noteInspectChange(tx, service, template); err != nil {
+		return err
+	}
 	if template == nil {
 		return tx.Delete(templateKey(service))
 	}

@@ -59,6 +59,9 @@ type OwnEndpoint struct {
 
 	// ExplorePages is the explore_pages setting, and applies as Explore does. 0 keeps it.
 	ExplorePages uint32
+
+	// Inspect is the service's inspect setting, unless its rollout settings have one. nil keeps it.
+	Inspect *bool
 }
 
 func (e *OwnEndpoint) check() error {
@@ -488,5 +491,5 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
-		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds}
+		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect}
 }

@@ -22,7 +22,7 @@ import (
 func Input(spec *donav1.StartRolloutRequest, pages []*donav1.Page, accepted []string) *pluginv1.Rehearsal {
 	in := &pluginv1.Rehearsal{
 		Pages: pages, Exclude: spec.RehearseExclude, Accepted: accepted, WarmupSeconds: spec.WarmupSeconds,
-		Explore: spec.Explore, ExplorePages: spec.ExplorePages,
+		Explore: spec.Explore, ExplorePages: spec.ExplorePages, Inspect: spec.GetInspect(),
 	}
 	if spec.MaxLatencyMs > 0 || spec.MaxLatencyRatio > 0 { // an explicit limit replaces the comparison
 		in.Accepted = append(in.Accepted, classify.Slow.String())

@@ -358,7 +358,7 @@ func (x ConfigSnapshot_Form) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Form.Descriptor instead.
 func (ConfigSnapshot_Form) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{6, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8, 0}
 }
 
 type ConfigSnapshot_Section int32
@@ -413,7 +413,7 @@ func (x ConfigSnapshot_Section) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConfigSnapshot_Section.Descriptor instead.
 func (ConfigSnapshot_Section) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{6, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8, 1}
 }
 
 type LastResortEndpoint_Cause int32
@@ -465,7 +465,7 @@ func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
 func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // 0 to 14 are the operators of TargetingRule.
@@ -569,7 +569,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type TargetingRule_Operator int32
@@ -654,7 +654,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23, 0}
 }
 
 type AuditEvent_Decision int32
@@ -703,7 +703,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type AnalysisQuery_When int32
@@ -752,7 +752,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -829,7 +829,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type RolloutStatus_State int32
@@ -896,7 +896,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -948,7 +948,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
 }
 
 type Deployment_State int32
@@ -1006,7 +1006,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 type EndpointHealth_State int32
@@ -1058,7 +1058,59 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68, 0}
+}
+
+type ShapeObservation_Result int32
+
+const (
+	ShapeObservation_RESULT_UNSPECIFIED ShapeObservation_Result = 0
+	ShapeObservation_RESULT_CHANGED     ShapeObservation_Result = 1
+	ShapeObservation_RESULT_AS_BEFORE   ShapeObservation_Result = 2
+	ShapeObservation_RESULT_REFUTED     ShapeObservation_Result = 3 // the new version has returned that part after all, or the old one varies too
+)
+
+// Enum value maps for ShapeObservation_Result.
+var (
+	ShapeObservation_Result_name = map[int32]string{
+		0: "RESULT_UNSPECIFIED",
+		1: "RESULT_CHANGED",
+		2: "RESULT_AS_BEFORE",
+		3: "RESULT_REFUTED",
+	}
+	ShapeObservation_Result_value = map[string]int32{
+		"RESULT_UNSPECIFIED": 0,
+		"RESULT_CHANGED":     1,
+		"RESULT_AS_BEFORE":   2,
+		"RESULT_REFUTED":     3,
+	}
+)
+
+func (x ShapeObservation_Result) Enum() *ShapeObservation_Result {
+	p := new(ShapeObservation_Result)
+	*p = x
+	return p
+}
+
+func (x ShapeObservation_Result) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
+}
+
+func (ShapeObservation_Result) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[17]
+}
+
+func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ShapeObservation_Result.Descriptor instead.
+func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96, 0}
 }
 
 type Empty struct {
@@ -1136,7 +1188,11 @@ type EndpointHeartbeat struct {
 	// With rehearse: the service's StartRolloutRequest.bake_seconds, unless its settings have one.
 	BakeSeconds *uint32 `protobuf:"varint,22,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
 	// With rehearse: the service's StartRolloutRequest.explore_pages, unless its settings have one.
-	ExplorePages  uint32 `protobuf:"varint,23,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
+	ExplorePages uint32 `protobuf:"varint,23,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
+	// The service's StartRolloutRequest.inspect, unless its settings have one.
+	Inspect *bool `protobuf:"varint,24,opt,name=inspect,proto3,oneof" json:"inspect,omitempty"`
+	// Set if the application's output is read. A later message may omit it while it is unchanged.
+	Errors        *ErrorCounts `protobuf:"bytes,25,opt,name=errors,proto3" json:"errors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1332,6 +1388,158 @@ func (x *EndpointHeartbeat) GetExplorePages() uint32 {
 	return 0
 }
 
+func (x *EndpointHeartbeat) GetInspect() bool {
+	if x != nil && x.Inspect != nil {
+		return *x.Inspect
+	}
+	return false
+}
+
+func (x *EndpointHeartbeat) GetErrors() *ErrorCounts {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+// The uncaught errors that an application has printed since its instance started.
+type ErrorCounts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Errors        []*UncaughtError       `protobuf:"bytes,1,rep,name=errors,proto3" json:"errors,omitempty"`          // at most 64
+	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // there were more kinds of error, or some output was not read
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErrorCounts) Reset() {
+	*x = ErrorCounts{}
+	mi := &file_dona_v1_control_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErrorCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErrorCounts) ProtoMessage() {}
+
+func (x *ErrorCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErrorCounts.ProtoReflect.Descriptor instead.
+func (*ErrorCounts) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ErrorCounts) GetErrors() []*UncaughtError {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+func (x *ErrorCounts) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+// One kind of uncaught error. It never includes the error's message.
+type UncaughtError struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`     // a hash that does not depend on line numbers, directories or the name of a bundle
+	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`   // such as KeyError
+	Place         string                 `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"` // the file, line and function, as far as they are known
+	Count         uint32                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	FirstUnix     int64                  `protobuf:"varint,5,opt,name=first_unix,json=firstUnix,proto3" json:"first_unix,omitempty"`
+	LastUnix      int64                  `protobuf:"varint,6,opt,name=last_unix,json=lastUnix,proto3" json:"last_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UncaughtError) Reset() {
+	*x = UncaughtError{}
+	mi := &file_dona_v1_control_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UncaughtError) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UncaughtError) ProtoMessage() {}
+
+func (x *UncaughtError) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UncaughtError.ProtoReflect.Descriptor instead.
+func (*UncaughtError) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UncaughtError) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *UncaughtError) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *UncaughtError) GetPlace() string {
+	if x != nil {
+		return x.Place
+	}
+	return ""
+}
+
+func (x *UncaughtError) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *UncaughtError) GetFirstUnix() int64 {
+	if x != nil {
+		return x.FirstUnix
+	}
+	return 0
+}
+
+func (x *UncaughtError) GetLastUnix() int64 {
+	if x != nil {
+		return x.LastUnix
+	}
+	return 0
+}
+
 type GetDrainStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1342,7 +1550,7 @@ type GetDrainStatusRequest struct {
 
 func (x *GetDrainStatusRequest) Reset() {
 	*x = GetDrainStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[2]
+	mi := &file_dona_v1_control_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1562,7 @@ func (x *GetDrainStatusRequest) String() string {
 func (*GetDrainStatusRequest) ProtoMessage() {}
 
 func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[2]
+	mi := &file_dona_v1_control_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1575,7 @@ func (x *GetDrainStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDrainStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDrainStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetDrainStatusRequest) GetService() string {
@@ -1398,7 +1606,7 @@ type DrainStatus struct {
 
 func (x *DrainStatus) Reset() {
 	*x = DrainStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1410,7 +1618,7 @@ func (x *DrainStatus) String() string {
 func (*DrainStatus) ProtoMessage() {}
 
 func (x *DrainStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[3]
+	mi := &file_dona_v1_control_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1423,7 +1631,7 @@ func (x *DrainStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStatus.ProtoReflect.Descriptor instead.
 func (*DrainStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DrainStatus) GetWithdrawn() bool {
@@ -1464,7 +1672,7 @@ type RegisterAck struct {
 
 func (x *RegisterAck) Reset() {
 	*x = RegisterAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1476,7 +1684,7 @@ func (x *RegisterAck) String() string {
 func (*RegisterAck) ProtoMessage() {}
 
 func (x *RegisterAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[4]
+	mi := &file_dona_v1_control_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1489,7 +1697,7 @@ func (x *RegisterAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAck.ProtoReflect.Descriptor instead.
 func (*RegisterAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{4}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RegisterAck) GetLeaseId() string {
@@ -1526,7 +1734,7 @@ type WatchConfigRequest struct {
 
 func (x *WatchConfigRequest) Reset() {
 	*x = WatchConfigRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1538,7 +1746,7 @@ func (x *WatchConfigRequest) String() string {
 func (*WatchConfigRequest) ProtoMessage() {}
 
 func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[5]
+	mi := &file_dona_v1_control_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1551,7 +1759,7 @@ func (x *WatchConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConfigRequest.ProtoReflect.Descriptor instead.
 func (*WatchConfigRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{5}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WatchConfigRequest) GetService() string {
@@ -1658,7 +1866,7 @@ type ConfigSnapshot struct {
 	// current value; absent = no rollout is running. GetStatus omits it.
 	Preview *PreviewTarget `protobuf:"bytes,19,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
-	// current value; absent = no calls are sampled, or the host is 0.6.0 or older. GetStatus omits it.
+	// current value; absent = no calls are sampled or inspected, or the host is 0.6.0 or older. GetStatus omits it.
 	RouteWatch    *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1666,7 +1874,7 @@ type ConfigSnapshot struct {
 
 func (x *ConfigSnapshot) Reset() {
 	*x = ConfigSnapshot{}
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1886,7 @@ func (x *ConfigSnapshot) String() string {
 func (*ConfigSnapshot) ProtoMessage() {}
 
 func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[6]
+	mi := &file_dona_v1_control_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1691,7 +1899,7 @@ func (x *ConfigSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigSnapshot.ProtoReflect.Descriptor instead.
 func (*ConfigSnapshot) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{6}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ConfigSnapshot) GetService() string {
@@ -1845,7 +2053,7 @@ type PreviewTarget struct {
 
 func (x *PreviewTarget) Reset() {
 	*x = PreviewTarget{}
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +2065,7 @@ func (x *PreviewTarget) String() string {
 func (*PreviewTarget) ProtoMessage() {}
 
 func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[7]
+	mi := &file_dona_v1_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +2078,7 @@ func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewTarget.ProtoReflect.Descriptor instead.
 func (*PreviewTarget) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{7}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PreviewTarget) GetRolloutId() string {
@@ -1906,7 +2114,7 @@ type LastResort struct {
 
 func (x *LastResort) Reset() {
 	*x = LastResort{}
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2126,7 @@ func (x *LastResort) String() string {
 func (*LastResort) ProtoMessage() {}
 
 func (x *LastResort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[8]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2139,7 @@ func (x *LastResort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
 func (*LastResort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LastResort) GetVariants() []string {
@@ -1980,7 +2188,7 @@ type LastResortEndpoint struct {
 
 func (x *LastResortEndpoint) Reset() {
 	*x = LastResortEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +2200,7 @@ func (x *LastResortEndpoint) String() string {
 func (*LastResortEndpoint) ProtoMessage() {}
 
 func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +2213,7 @@ func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
 func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
@@ -2043,7 +2251,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2263,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2276,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Endpoint) GetId() string {
@@ -2135,7 +2343,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2355,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2368,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -2245,7 +2453,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2257,7 +2465,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2270,7 +2478,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Route) GetName() string {
@@ -2306,7 +2514,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2318,7 +2526,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2331,7 +2539,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -2372,7 +2580,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2592,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2605,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -2426,7 +2634,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +2646,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2659,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -2496,7 +2704,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2716,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2729,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -2632,7 +2840,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +2852,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +2865,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -2695,7 +2903,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +2915,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +2928,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -2841,7 +3049,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2853,7 +3061,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2866,7 +3074,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -2900,7 +3108,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2912,7 +3120,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2925,7 +3133,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -2961,7 +3169,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3181,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3194,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -3054,7 +3262,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3274,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3287,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -3136,7 +3344,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3148,7 +3356,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3161,7 +3369,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -3212,7 +3420,7 @@ type StatsBatch struct {
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3224,7 +3432,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3237,7 +3445,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -3355,13 +3563,14 @@ type RouteWatch struct {
 	CoversUntried bool     `protobuf:"varint,2,opt,name=covers_untried,json=coversUntried,proto3" json:"covers_untried,omitempty"`
 	WorkedRoutes  []uint32 `protobuf:"fixed32,3,rep,packed,name=worked_routes,json=workedRoutes,proto3" json:"worked_routes,omitempty"`    // hashes; at most 128
 	UnnamedRoutes []uint32 `protobuf:"fixed32,4,rep,packed,name=unnamed_routes,json=unnamedRoutes,proto3" json:"unnamed_routes,omitempty"` // hashes of suspected routes, whose names a caller should log
+	Inspect       bool     `protobuf:"varint,5,opt,name=inspect,proto3" json:"inspect,omitempty"`                                          // learn the shapes of responses, also while no calls are sampled
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3373,7 +3582,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3386,7 +3595,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -3417,6 +3626,13 @@ func (x *RouteWatch) GetUnnamedRoutes() []uint32 {
 	return nil
 }
 
+func (x *RouteWatch) GetInspect() bool {
+	if x != nil {
+		return x.Inspect
+	}
+	return false
+}
+
 // A client whose request has just had the symptom sends its next one for that page to the old version.
 type RouteTest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3436,7 +3652,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3448,7 +3664,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3677,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -3550,7 +3766,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3562,7 +3778,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3575,7 +3791,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -3626,7 +3842,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3638,7 +3854,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3651,7 +3867,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -3698,7 +3914,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3926,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3939,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -3792,7 +4008,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +4020,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +4033,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Page) GetUrl() string {
@@ -3878,7 +4094,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +4106,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +4119,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -3968,7 +4184,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3980,7 +4196,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3993,7 +4209,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -4036,7 +4252,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4048,7 +4264,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4061,7 +4277,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -4097,7 +4313,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4109,7 +4325,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4122,7 +4338,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FlagUse) GetService() string {
@@ -4159,7 +4375,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4171,7 +4387,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4184,7 +4400,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -4249,7 +4465,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4477,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4490,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -4413,7 +4629,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4425,7 +4641,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4438,7 +4654,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -4516,7 +4732,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4528,7 +4744,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4541,7 +4757,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -4626,7 +4842,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4638,7 +4854,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4651,7 +4867,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -4700,7 +4916,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4712,7 +4928,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4725,7 +4941,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -4823,14 +5039,17 @@ type StartRolloutRequest struct {
 	BakeSeconds *uint32 `protobuf:"varint,38,opt,name=bake_seconds,json=bakeSeconds,proto3,oneof" json:"bake_seconds,omitempty"`
 	// With explore: how many pages links and sitemaps may add, at most 10,000.
 	// 0 = the template's value, or else the endpoints', or else 40.
-	ExplorePages  uint32 `protobuf:"varint,39,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
+	ExplorePages uint32 `protobuf:"varint,39,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
+	// Compare the shapes of responses, and the uncaught errors that dona run counts.
+	// Absent = the template's value, or else the endpoints', or else false.
+	Inspect       *bool `protobuf:"varint,40,opt,name=inspect,proto3,oneof" json:"inspect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4842,7 +5061,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4855,7 +5074,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -5131,6 +5350,13 @@ func (x *StartRolloutRequest) GetExplorePages() uint32 {
 	return 0
 }
 
+func (x *StartRolloutRequest) GetInspect() bool {
+	if x != nil && x.Inspect != nil {
+		return *x.Inspect
+	}
+	return false
+}
+
 // A test account for the rehearsal: either page and user, or header. The password, or the value of
 // the header, is the secret of the plugin dona-rehearsal that has the service's name.
 type ExploreLogin struct {
@@ -5144,7 +5370,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5156,7 +5382,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5169,7 +5395,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -5204,7 +5430,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5442,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5455,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -5280,7 +5506,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5292,7 +5518,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5305,7 +5531,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -5440,7 +5666,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5452,7 +5678,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5465,7 +5691,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -5543,7 +5769,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5555,7 +5781,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5794,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -5809,7 +6035,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5821,7 +6047,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5834,7 +6060,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -5892,7 +6118,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5904,7 +6130,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5917,7 +6143,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -6021,7 +6247,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6033,7 +6259,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6046,7 +6272,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -6125,7 +6351,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6137,7 +6363,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6150,7 +6376,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -6203,7 +6429,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6215,7 +6441,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6228,7 +6454,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Artifact) GetService() string {
@@ -6292,7 +6518,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6530,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6317,7 +6543,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -6363,7 +6589,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +6601,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6388,7 +6614,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Release) GetService() string {
@@ -6460,7 +6686,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6472,7 +6698,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6485,7 +6711,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -6561,7 +6787,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6573,7 +6799,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6586,7 +6812,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Deployment) GetId() string {
@@ -6665,7 +6891,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6677,7 +6903,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6690,7 +6916,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -6740,7 +6966,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6752,7 +6978,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6765,7 +6991,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -6818,7 +7044,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +7056,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +7069,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -6946,7 +7172,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6958,7 +7184,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6971,7 +7197,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -7008,7 +7234,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7020,7 +7246,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7033,7 +7259,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -7178,7 +7404,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7190,7 +7416,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7203,7 +7429,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -7270,7 +7496,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7508,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7521,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -7355,7 +7581,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7367,7 +7593,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7380,7 +7606,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -7444,7 +7670,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7456,7 +7682,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7469,7 +7695,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -7512,7 +7738,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7524,7 +7750,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7763,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -7579,7 +7805,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7591,7 +7817,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7604,7 +7830,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -7695,7 +7921,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7707,7 +7933,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7720,7 +7946,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -7806,7 +8032,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7818,7 +8044,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7831,7 +8057,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -7882,7 +8108,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7894,7 +8120,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7907,7 +8133,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -7957,7 +8183,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7969,7 +8195,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7982,7 +8208,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Ingress) GetService() string {
@@ -8023,7 +8249,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8035,7 +8261,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8048,7 +8274,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -8074,7 +8300,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8086,7 +8312,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8099,7 +8325,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -8120,7 +8346,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8132,7 +8358,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8145,7 +8371,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SharedService) GetService() string {
@@ -8178,7 +8404,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8190,7 +8416,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8203,7 +8429,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -8222,7 +8448,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8234,7 +8460,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8247,7 +8473,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -8266,7 +8492,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8278,7 +8504,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8291,7 +8517,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -8310,7 +8536,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8322,7 +8548,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8335,7 +8561,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -8355,7 +8581,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8367,7 +8593,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8606,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -8407,7 +8633,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8419,7 +8645,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8432,7 +8658,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -8459,7 +8685,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8471,7 +8697,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8484,7 +8710,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -8509,7 +8735,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8521,7 +8747,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8534,7 +8760,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 type ListServicesReply struct {
@@ -8546,7 +8772,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8558,7 +8784,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8571,7 +8797,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -8596,7 +8822,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8608,7 +8834,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8621,7 +8847,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -8686,7 +8912,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8698,7 +8924,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8711,7 +8937,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -8777,13 +9003,15 @@ type Comparison struct {
 	BlockedAddresses uint32            `protobuf:"varint,13,opt,name=blocked_addresses,json=blockedAddresses,proto3" json:"blocked_addresses,omitempty"` // anonymous clients that only the canary blocks; their requests are not compared
 	BlockedRequests  uint32            `protobuf:"varint,14,opt,name=blocked_requests,json=blockedRequests,proto3" json:"blocked_requests,omitempty"`    // their rejections that were counted before they were recognized
 	SuspectedRoutes  []*SuspectedRoute `protobuf:"bytes,15,rep,name=suspected_routes,json=suspectedRoutes,proto3" json:"suspected_routes,omitempty"`     // the strongest evidence first
+	NewErrors        []*UncaughtError  `protobuf:"bytes,16,rep,name=new_errors,json=newErrors,proto3" json:"new_errors,omitempty"`                       // with inspect: those that only the canary has printed, the most frequent first
+	ErrorsCompared   bool              `protobuf:"varint,17,opt,name=errors_compared,json=errorsCompared,proto3" json:"errors_compared,omitempty"`       // the output of both variants is being read
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8795,7 +9023,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8808,7 +9036,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -8916,25 +9144,42 @@ func (x *Comparison) GetSuspectedRoutes() []*SuspectedRoute {
 	return nil
 }
 
+func (x *Comparison) GetNewErrors() []*UncaughtError {
+	if x != nil {
+		return x.NewErrors
+	}
+	return nil
+}
+
+func (x *Comparison) GetErrorsCompared() bool {
+	if x != nil {
+		return x.ErrorsCompared
+	}
+	return false
+}
+
 // SuspectedRoute is a page, a route or the service, whose recent outcomes are worse on the canary.
 type SuspectedRoute struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Route         string                 `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"` // as in FailedRoute; empty for the service
-	Symptom       string                 `protobuf:"bytes,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
-	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`                                  // human-readable
-	Clients       uint32                 `protobuf:"varint,4,opt,name=clients,proto3" json:"clients,omitempty"`                               // that had the symptom
-	Corroborated  bool                   `protobuf:"varint,5,opt,name=corroborated,proto3" json:"corroborated,omitempty"`                     // several clients or the site's only one have it, and stable has not failed alike
-	Proven        bool                   `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`                                 // stable has worked for those clients between the canary's failures
-	Recent        bool                   `protobuf:"varint,7,opt,name=recent,proto3" json:"recent,omitempty"`                                 // it has failed in the last minute
-	OlderCallers  bool                   `protobuf:"varint,8,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"` // callers up to 0.6.0, which run no tests, have reported it
-	Recurring     bool                   `protobuf:"varint,9,opt,name=recurring,proto3" json:"recurring,omitempty"`                           // at the pace of its failures, the next one is not overdue yet
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Route        string                 `protobuf:"bytes,1,opt,name=route,proto3" json:"route,omitempty"` // as in FailedRoute; empty for the service
+	Symptom      string                 `protobuf:"bytes,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Detail       string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`                                  // human-readable
+	Clients      uint32                 `protobuf:"varint,4,opt,name=clients,proto3" json:"clients,omitempty"`                               // that had the symptom
+	Corroborated bool                   `protobuf:"varint,5,opt,name=corroborated,proto3" json:"corroborated,omitempty"`                     // several clients or the site's only one have it, and stable has not failed alike
+	Proven       bool                   `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`                                 // stable has worked for those clients between the canary's failures
+	Recent       bool                   `protobuf:"varint,7,opt,name=recent,proto3" json:"recent,omitempty"`                                 // it has failed in the last minute
+	OlderCallers bool                   `protobuf:"varint,8,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"` // callers up to 0.6.0, which run no tests, have reported it
+	Recurring    bool                   `protobuf:"varint,9,opt,name=recurring,proto3" json:"recurring,omitempty"`                           // at the pace of its failures, the next one is not overdue yet
+	// With inspect: the change that the other fields describe, and then the others in those responses.
+	// The symptom is "shape", or "media-type" for the kind of the whole response.
+	Shapes        []*ShapeChange `protobuf:"bytes,10,rep,name=shapes,proto3" json:"shapes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8946,7 +9191,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8959,7 +9204,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -9025,6 +9270,13 @@ func (x *SuspectedRoute) GetRecurring() bool {
 	return false
 }
 
+func (x *SuspectedRoute) GetShapes() []*ShapeChange {
+	if x != nil {
+		return x.Shapes
+	}
+	return nil
+}
+
 // FailedRoute is a route, or one page of it, that has worked on stable and only failed on the canary.
 type FailedRoute struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9052,7 +9304,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9064,7 +9316,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9329,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -9207,7 +9459,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9219,7 +9471,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9232,7 +9484,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -9276,7 +9528,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9288,7 +9540,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9301,7 +9553,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -9352,7 +9604,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9364,7 +9616,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9377,7 +9629,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -9450,7 +9702,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9462,7 +9714,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9475,7 +9727,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -9566,15 +9818,16 @@ type CallSample struct {
 	Test            bool           `protobuf:"varint,26,opt,name=test,proto3" json:"test,omitempty"`               // the old version got the request, or a copy of it, because the client had failed on the new one
 	// With RouteWatch: the call is not part of the statistics. It is a copy, or a server action that
 	// may belong to another variant's page.
-	Uncounted     bool `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
-	SharedRoute   bool `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
+	Uncounted     bool                `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
+	SharedRoute   bool                `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
+	Shapes        []*ShapeObservation `protobuf:"bytes,29,rep,name=shapes,proto3" json:"shapes,omitempty"`                               // with RouteWatch.inspect; at most 64
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9586,7 +9839,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9599,7 +9852,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -9798,12 +10051,159 @@ func (x *CallSample) GetSharedRoute() bool {
 	return false
 }
 
+func (x *CallSample) GetShapes() []*ShapeObservation {
+	if x != nil {
+		return x.Shapes
+	}
+	return nil
+}
+
+// A part of the old version's responses that the new version has never returned.
+type ShapeChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as items[].price; empty = the kind of the whole response. A key that may be personal data
+	// is "#" and a hash, and "*" stands for keys that are IDs.
+	Field         string `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
+	Before        string `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"` // on the old version, such as "a number"
+	After         string `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`   // such as "a string", "null" or "missing"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShapeChange) Reset() {
+	*x = ShapeChange{}
+	mi := &file_dona_v1_control_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShapeChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShapeChange) ProtoMessage() {}
+
+func (x *ShapeChange) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
+func (*ShapeChange) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *ShapeChange) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *ShapeChange) GetBefore() string {
+	if x != nil {
+		return x.Before
+	}
+	return ""
+}
+
+func (x *ShapeChange) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+// What one response of either version shows about a change that its caller has noticed.
+type ShapeObservation struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Id            uint32                  `protobuf:"fixed32,1,opt,name=id,proto3" json:"id,omitempty"`       // identifies the change and the requests that it applies to
+	Change        *ShapeChange            `protobuf:"bytes,2,opt,name=change,proto3" json:"change,omitempty"` // set with RESULT_CHANGED
+	Result        ShapeObservation_Result `protobuf:"varint,3,opt,name=result,proto3,enum=dona.v1.ShapeObservation_Result" json:"result,omitempty"`
+	WholeRoute    bool                    `protobuf:"varint,4,opt,name=whole_route,json=wholeRoute,proto3" json:"whole_route,omitempty"` // the change does not depend on the values in the query
+	UsualRate     float32                 `protobuf:"fixed32,5,opt,name=usual_rate,json=usualRate,proto3" json:"usual_rate,omitempty"`   // an estimate of how often the old version lacks that part too
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShapeObservation) Reset() {
+	*x = ShapeObservation{}
+	mi := &file_dona_v1_control_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShapeObservation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShapeObservation) ProtoMessage() {}
+
+func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
+func (*ShapeObservation) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *ShapeObservation) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ShapeObservation) GetChange() *ShapeChange {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *ShapeObservation) GetResult() ShapeObservation_Result {
+	if x != nil {
+		return x.Result
+	}
+	return ShapeObservation_RESULT_UNSPECIFIED
+}
+
+func (x *ShapeObservation) GetWholeRoute() bool {
+	if x != nil {
+		return x.WholeRoute
+	}
+	return false
+}
+
+func (x *ShapeObservation) GetUsualRate() float32 {
+	if x != nil {
+		return x.UsualRate
+	}
+	return 0
+}
+
 var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
-	"\x05Empty\"\xaa\x06\n" +
+	"\x05Empty\"\x83\a\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -9831,11 +10231,28 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\frehearse_url\x18\x14 \x01(\tR\vrehearseUrl\x12\x18\n" +
 	"\aexplore\x18\x15 \x01(\tR\aexplore\x12&\n" +
 	"\fbake_seconds\x18\x16 \x01(\rH\x00R\vbakeSeconds\x88\x01\x01\x12#\n" +
-	"\rexplore_pages\x18\x17 \x01(\rR\fexplorePages\x1a9\n" +
+	"\rexplore_pages\x18\x17 \x01(\rR\fexplorePages\x12\x1d\n" +
+	"\ainspect\x18\x18 \x01(\bH\x01R\ainspect\x88\x01\x01\x12,\n" +
+	"\x06errors\x18\x19 \x01(\v2\x14.dona.v1.ErrorCountsR\x06errors\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
-	"\r_bake_seconds\"R\n" +
+	"\r_bake_secondsB\n" +
+	"\n" +
+	"\b_inspect\"]\n" +
+	"\vErrorCounts\x12.\n" +
+	"\x06errors\x18\x01 \x03(\v2\x16.dona.v1.UncaughtErrorR\x06errors\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x02 \x01(\bR\n" +
+	"incomplete\"\x9b\x01\n" +
+	"\rUncaughtError\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +
+	"\x05place\x18\x03 \x01(\tR\x05place\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\x12\x1d\n" +
+	"\n" +
+	"first_unix\x18\x05 \x01(\x03R\tfirstUnix\x12\x1b\n" +
+	"\tlast_unix\x18\x06 \x01(\x03R\blastUnix\"R\n" +
 	"\x15GetDrainStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +
@@ -10080,13 +10497,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"sentUnixMs\x128\n" +
 	"\n" +
 	"rehearsals\x18\x0f \x03(\v2\x18.dona.v1.RehearsalReportR\n" +
-	"rehearsals\"\xa9\x01\n" +
+	"rehearsals\"\xc3\x01\n" +
 	"\n" +
 	"RouteWatch\x12(\n" +
 	"\x05tests\x18\x01 \x03(\v2\x12.dona.v1.RouteTestR\x05tests\x12%\n" +
 	"\x0ecovers_untried\x18\x02 \x01(\bR\rcoversUntried\x12#\n" +
 	"\rworked_routes\x18\x03 \x03(\aR\fworkedRoutes\x12%\n" +
-	"\x0eunnamed_routes\x18\x04 \x03(\aR\runnamedRoutes\"\xb1\x02\n" +
+	"\x0eunnamed_routes\x18\x04 \x03(\aR\runnamedRoutes\x12\x18\n" +
+	"\ainspect\x18\x05 \x01(\bR\ainspect\"\xb1\x02\n" +
 	"\tRouteTest\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12!\n" +
 	"\fread_variant\x18\x02 \x01(\tR\vreadVariant\x12#\n" +
@@ -10221,7 +10639,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xdf\f\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x8a\r\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -10265,12 +10683,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aexplore\x18$ \x01(\tR\aexplore\x12:\n" +
 	"\rexplore_login\x18% \x01(\v2\x15.dona.v1.ExploreLoginR\fexploreLogin\x12&\n" +
 	"\fbake_seconds\x18& \x01(\rH\x04R\vbakeSeconds\x88\x01\x01\x12#\n" +
-	"\rexplore_pages\x18' \x01(\rR\fexplorePagesB\x0e\n" +
+	"\rexplore_pages\x18' \x01(\rR\fexplorePages\x12\x1d\n" +
+	"\ainspect\x18( \x01(\bH\x05R\ainspect\x88\x01\x01B\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_secondsB\v\n" +
 	"\t_rehearseB\x0f\n" +
-	"\r_bake_seconds\"N\n" +
+	"\r_bake_secondsB\n" +
+	"\n" +
+	"\b_inspect\"N\n" +
 	"\fExploreLogin\x12\x12\n" +
 	"\x04page\x18\x01 \x01(\tR\x04page\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x16\n" +
@@ -10669,7 +11090,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x88\x06\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\xe8\x06\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -10687,7 +11108,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0funtested_routes\x18\f \x01(\rR\x0euntestedRoutes\x12+\n" +
 	"\x11blocked_addresses\x18\r \x01(\rR\x10blockedAddresses\x12)\n" +
 	"\x10blocked_requests\x18\x0e \x01(\rR\x0fblockedRequests\x12B\n" +
-	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\"\x89\x02\n" +
+	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\x125\n" +
+	"\n" +
+	"new_errors\x18\x10 \x03(\v2\x16.dona.v1.UncaughtErrorR\tnewErrors\x12'\n" +
+	"\x0ferrors_compared\x18\x11 \x01(\bR\x0eerrorsCompared\"\xb7\x02\n" +
 	"\x0eSuspectedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x16\n" +
@@ -10697,7 +11121,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06proven\x18\x06 \x01(\bR\x06proven\x12\x16\n" +
 	"\x06recent\x18\a \x01(\bR\x06recent\x12#\n" +
 	"\rolder_callers\x18\b \x01(\bR\folderCallers\x12\x1c\n" +
-	"\trecurring\x18\t \x01(\bR\trecurring\"\xc7\x04\n" +
+	"\trecurring\x18\t \x01(\bR\trecurring\x12,\n" +
+	"\x06shapes\x18\n" +
+	" \x03(\v2\x14.dona.v1.ShapeChangeR\x06shapes\"\xc7\x04\n" +
 	"\vFailedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x12\n" +
@@ -10743,7 +11169,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
 	"\bvisitors\x18\a \x01(\x04R\bvisitors\x12+\n" +
-	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\x94\a\n" +
+	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\xc7\a\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -10774,7 +11200,25 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vcredentials\x18\x19 \x01(\bR\vcredentials\x12\x12\n" +
 	"\x04test\x18\x1a \x01(\bR\x04test\x12\x1c\n" +
 	"\tuncounted\x18\x1b \x01(\bR\tuncounted\x12!\n" +
-	"\fshared_route\x18\x1c \x01(\bR\vsharedRoute*\x90\x01\n" +
+	"\fshared_route\x18\x1c \x01(\bR\vsharedRoute\x121\n" +
+	"\x06shapes\x18\x1d \x03(\v2\x19.dona.v1.ShapeObservationR\x06shapes\"Q\n" +
+	"\vShapeChange\x12\x14\n" +
+	"\x05field\x18\x01 \x01(\tR\x05field\x12\x16\n" +
+	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\tR\x05after\"\xaa\x02\n" +
+	"\x10ShapeObservation\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\aR\x02id\x12,\n" +
+	"\x06change\x18\x02 \x01(\v2\x14.dona.v1.ShapeChangeR\x06change\x128\n" +
+	"\x06result\x18\x03 \x01(\x0e2 .dona.v1.ShapeObservation.ResultR\x06result\x12\x1f\n" +
+	"\vwhole_route\x18\x04 \x01(\bR\n" +
+	"wholeRoute\x12\x1d\n" +
+	"\n" +
+	"usual_rate\x18\x05 \x01(\x02R\tusualRate\"^\n" +
+	"\x06Result\x12\x16\n" +
+	"\x12RESULT_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eRESULT_CHANGED\x10\x01\x12\x14\n" +
+	"\x10RESULT_AS_BEFORE\x10\x02\x12\x12\n" +
+	"\x0eRESULT_REFUTED\x10\x03*\x90\x01\n" +
 	"\bFlagType\x12\x19\n" +
 	"\x15FLAG_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFLAG_TYPE_BOOL\x10\x01\x12\x14\n" +
@@ -10849,8 +11293,8 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -10869,278 +11313,290 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(StartDeploymentRequest_Strategy)(0), // 14: dona.v1.StartDeploymentRequest.Strategy
 	(Deployment_State)(0),                // 15: dona.v1.Deployment.State
 	(EndpointHealth_State)(0),            // 16: dona.v1.EndpointHealth.State
-	(*Empty)(nil),                        // 17: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 18: dona.v1.EndpointHeartbeat
-	(*GetDrainStatusRequest)(nil),        // 19: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 20: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 21: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 22: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 23: dona.v1.ConfigSnapshot
-	(*PreviewTarget)(nil),                // 24: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 25: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 26: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 27: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 28: dona.v1.VariantWeight
-	(*Route)(nil),                        // 29: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 30: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 31: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 32: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 33: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 34: dona.v1.FlagValue
-	(*Condition)(nil),                    // 35: dona.v1.Condition
-	(*Bucketing)(nil),                    // 36: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 37: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 38: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 39: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 40: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 41: dona.v1.StatsBatch
-	(*RouteWatch)(nil),                   // 42: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 43: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 44: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 45: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 46: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 47: dona.v1.Page
-	(*RouteOpinions)(nil),                // 48: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 49: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 50: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 51: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 52: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 53: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 54: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 55: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 56: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 57: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 58: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 59: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 60: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 61: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 62: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 63: dona.v1.RolloutStatus
-	(*BakeStatus)(nil),                   // 64: dona.v1.BakeStatus
-	(*AnalysisResult)(nil),               // 65: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 66: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 67: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 68: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 69: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 70: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 71: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 72: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 73: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 74: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 75: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 76: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 77: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 78: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 79: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 80: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 81: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 82: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 83: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 84: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 85: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 86: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 87: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 88: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 89: dona.v1.IngressRules
-	(*SharedService)(nil),                // 90: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 91: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 92: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 93: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 94: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 95: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 96: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 97: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 98: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 99: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 100: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 101: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 102: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 103: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 104: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 105: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 106: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 107: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 108: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 109: dona.v1.CallSample
-	nil,                                  // 110: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 111: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 112: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 113: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 114: dona.v1.Release.ConfigEntry
-	nil,                                  // 115: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 116: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 117: google.protobuf.Struct
+	(ShapeObservation_Result)(0),         // 17: dona.v1.ShapeObservation.Result
+	(*Empty)(nil),                        // 18: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 19: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 20: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 21: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 22: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 23: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 24: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 25: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 26: dona.v1.ConfigSnapshot
+	(*PreviewTarget)(nil),                // 27: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 28: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 29: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 30: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 31: dona.v1.VariantWeight
+	(*Route)(nil),                        // 32: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 33: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 34: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 35: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 36: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 37: dona.v1.FlagValue
+	(*Condition)(nil),                    // 38: dona.v1.Condition
+	(*Bucketing)(nil),                    // 39: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 40: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 41: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 42: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 43: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 44: dona.v1.StatsBatch
+	(*RouteWatch)(nil),                   // 45: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 46: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 47: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 48: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 49: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 50: dona.v1.Page
+	(*RouteOpinions)(nil),                // 51: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 52: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 53: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 54: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 55: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 56: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 57: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 58: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 59: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 60: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 61: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 62: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 63: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 64: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 65: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 66: dona.v1.RolloutStatus
+	(*BakeStatus)(nil),                   // 67: dona.v1.BakeStatus
+	(*AnalysisResult)(nil),               // 68: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 69: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 70: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 71: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 72: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 73: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 74: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 75: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 76: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 77: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 78: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 79: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 80: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 81: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 82: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 83: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 84: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 85: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 86: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 87: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 88: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 89: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 90: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 91: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 92: dona.v1.IngressRules
+	(*SharedService)(nil),                // 93: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 94: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 95: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 96: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 97: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 98: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 99: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 100: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 101: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 102: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 103: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 104: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 105: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 106: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 107: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 108: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 109: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 110: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 111: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 112: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 113: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 114: dona.v1.ShapeObservation
+	nil,                                  // 115: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 116: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 117: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 118: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 119: dona.v1.Release.ConfigEntry
+	nil,                                  // 120: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 121: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 122: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	110, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	27,  // 1: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	28,  // 2: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	33,  // 3: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	32,  // 4: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	116, // 5: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
-	5,   // 6: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
-	6,   // 7: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	25,  // 8: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	44,  // 9: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	24,  // 10: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	42,  // 11: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	26,  // 12: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	28,  // 13: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	27,  // 14: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 15: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	29,  // 16: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	31,  // 17: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	38,  // 18: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 19: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	34,  // 20: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	35,  // 21: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 22: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	36,  // 23: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 24: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	35,  // 25: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	37,  // 26: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	36,  // 27: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	33,  // 28: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	40,  // 29: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	53,  // 30: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	54,  // 31: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	55,  // 32: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	56,  // 33: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	53,  // 34: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	52,  // 35: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	51,  // 36: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	49,  // 37: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	46,  // 38: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	43,  // 39: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	45,  // 40: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	47,  // 41: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	48,  // 42: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	48,  // 43: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	50,  // 44: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	109, // 45: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 46: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	10,  // 47: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	61,  // 48: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	60,  // 49: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	29,  // 50: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	59,  // 51: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	117, // 52: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	11,  // 53: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	12,  // 54: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	13,  // 55: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	65,  // 56: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	60,  // 57: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	64,  // 58: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	2,   // 59: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	111, // 60: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	112, // 61: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	113, // 62: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	114, // 63: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	14,  // 64: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	58,  // 65: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	14,  // 66: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	15,  // 67: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	32,  // 68: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	117, // 69: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	117, // 70: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	23,  // 71: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	63,  // 72: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	66,  // 73: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	72,  // 74: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	86,  // 75: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	87,  // 76: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	90,  // 77: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	85,  // 78: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	84,  // 79: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	82,  // 80: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	115, // 81: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	27,  // 82: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	78,  // 83: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	79,  // 84: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	80,  // 85: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	81,  // 86: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	83,  // 87: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	16,  // 88: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	32,  // 89: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	117, // 90: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	117, // 91: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 92: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	56,  // 93: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	87,  // 94: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	68,  // 95: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	70,  // 96: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	105, // 97: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	105, // 98: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	105, // 99: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	105, // 100: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	105, // 101: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	105, // 102: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	105, // 103: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	48,  // 104: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	104, // 105: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	103, // 106: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	4,   // 107: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	107, // 108: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	107, // 109: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	106, // 110: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	107, // 111: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	107, // 112: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	108, // 113: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 114: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 115: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	18,  // 116: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	22,  // 117: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	41,  // 118: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	88,  // 119: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	19,  // 120: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	39,  // 121: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	58,  // 122: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	62,  // 123: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	30,  // 124: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	67,  // 125: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	69,  // 126: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	71,  // 127: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	73,  // 128: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	74,  // 129: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	75,  // 130: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	76,  // 131: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	76,  // 132: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	98,  // 133: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	91,  // 134: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	93,  // 135: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	95,  // 136: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	96,  // 137: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	97,  // 138: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	100, // 139: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	21,  // 140: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	23,  // 141: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	57,  // 142: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	89,  // 143: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	20,  // 144: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	17,  // 145: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	17,  // 146: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	63,  // 147: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	17,  // 148: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	68,  // 149: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	70,  // 150: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	72,  // 151: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	17,  // 152: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	17,  // 153: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	17,  // 154: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	77,  // 155: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	77,  // 156: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	99,  // 157: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	92,  // 158: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	94,  // 159: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	17,  // 160: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	17,  // 161: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	17,  // 162: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	101, // 163: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	140, // [140:164] is the sub-list for method output_type
-	116, // [116:140] is the sub-list for method input_type
-	116, // [116:116] is the sub-list for extension type_name
-	116, // [116:116] is the sub-list for extension extendee
-	0,   // [0:116] is the sub-list for field type_name
+	115, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	20,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	21,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	30,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	31,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	36,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	35,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	121, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
+	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
+	28,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	47,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	27,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	45,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	29,  // 14: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	31,  // 15: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	30,  // 16: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 17: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	32,  // 18: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	34,  // 19: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	41,  // 20: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 21: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	37,  // 22: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	38,  // 23: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 24: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	39,  // 25: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 26: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	38,  // 27: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	40,  // 28: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	39,  // 29: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	36,  // 30: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	43,  // 31: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	56,  // 32: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	57,  // 33: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	58,  // 34: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	59,  // 35: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	56,  // 36: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	55,  // 37: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	54,  // 38: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	52,  // 39: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	49,  // 40: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	46,  // 41: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	48,  // 42: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	50,  // 43: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	51,  // 44: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	51,  // 45: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	53,  // 46: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	112, // 47: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 48: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	10,  // 49: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	64,  // 50: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	63,  // 51: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	32,  // 52: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	62,  // 53: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	122, // 54: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	11,  // 55: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	12,  // 56: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	13,  // 57: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	68,  // 58: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	63,  // 59: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	67,  // 60: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	2,   // 61: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	116, // 62: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	117, // 63: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	118, // 64: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	119, // 65: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	14,  // 66: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	61,  // 67: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	14,  // 68: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	15,  // 69: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	35,  // 70: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	122, // 71: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	122, // 72: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	26,  // 73: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	66,  // 74: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	69,  // 75: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	75,  // 76: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	89,  // 77: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	90,  // 78: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	93,  // 79: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	88,  // 80: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	87,  // 81: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	85,  // 82: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	120, // 83: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	30,  // 84: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	81,  // 85: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	82,  // 86: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	83,  // 87: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	84,  // 88: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	86,  // 89: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	16,  // 90: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	35,  // 91: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	122, // 92: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	122, // 93: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 94: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	59,  // 95: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	90,  // 96: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	71,  // 97: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	73,  // 98: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	108, // 99: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	108, // 100: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	108, // 101: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	108, // 102: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	108, // 103: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	108, // 104: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	108, // 105: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	51,  // 106: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	107, // 107: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	106, // 108: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	21,  // 109: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	113, // 110: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 111: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	110, // 112: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	110, // 113: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	109, // 114: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	110, // 115: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	110, // 116: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	111, // 117: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 118: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 119: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	114, // 120: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	113, // 121: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	17,  // 122: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	19,  // 123: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	25,  // 124: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	44,  // 125: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	91,  // 126: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	22,  // 127: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	42,  // 128: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	61,  // 129: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	65,  // 130: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	33,  // 131: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	70,  // 132: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	72,  // 133: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	74,  // 134: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	76,  // 135: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	77,  // 136: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	78,  // 137: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	79,  // 138: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	79,  // 139: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	101, // 140: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	94,  // 141: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	96,  // 142: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	98,  // 143: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	99,  // 144: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	100, // 145: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	103, // 146: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	24,  // 147: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	26,  // 148: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	60,  // 149: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	92,  // 150: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	23,  // 151: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	18,  // 152: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	18,  // 153: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	66,  // 154: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	18,  // 155: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	71,  // 156: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	73,  // 157: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	75,  // 158: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	18,  // 159: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	18,  // 160: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	18,  // 161: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	80,  // 162: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	80,  // 163: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	102, // 164: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	95,  // 165: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	97,  // 166: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	18,  // 167: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	18,  // 168: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	18,  // 169: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	104, // 170: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	147, // [147:171] is the sub-list for method output_type
+	123, // [123:147] is the sub-list for method input_type
+	123, // [123:123] is the sub-list for extension type_name
+	123, // [123:123] is the sub-list for extension extendee
+	0,   // [0:123] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -11150,22 +11606,22 @@ func file_dona_v1_control_proto_init() {
 	}
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[18].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[20].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[41].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[54].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[58].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[56].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[60].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      17,
-			NumMessages:   99,
+			NumEnums:      18,
+			NumMessages:   103,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

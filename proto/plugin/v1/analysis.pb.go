@@ -251,6 +251,7 @@ type Rehearsal struct {
 	Login           *v1.ExploreLogin `protobuf:"bytes,8,opt,name=login,proto3" json:"login,omitempty"`                                     // absent unless the rollout has a test account
 	LoginPaths      []string         `protobuf:"bytes,9,rep,name=login_paths,json=loginPaths,proto3" json:"login_paths,omitempty"`         // with login: rehearse_paths, which are also opened while logged in
 	ExplorePages    uint32           `protobuf:"varint,10,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"` // how many pages links and sitemaps may add; 0 = 40
+	Inspect         bool             `protobuf:"varint,11,opt,name=inspect,proto3" json:"inspect,omitempty"`                               // a changed JSON field or lost authentication is a difference
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -353,6 +354,13 @@ func (x *Rehearsal) GetExplorePages() uint32 {
 		return x.ExplorePages
 	}
 	return 0
+}
+
+func (x *Rehearsal) GetInspect() bool {
+	if x != nil {
+		return x.Inspect
+	}
+	return false
 }
 
 // The calls to one variant that clients reported to the hosts.
@@ -806,7 +814,7 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
 	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\x12\x12\n" +
-	"\x04site\x18\x15 \x01(\tR\x04site\"\xf0\x02\n" +
+	"\x04site\x18\x15 \x01(\tR\x04site\"\x8a\x03\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +
@@ -819,7 +827,8 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\vlogin_paths\x18\t \x03(\tR\n" +
 	"loginPaths\x12#\n" +
 	"\rexplore_pages\x18\n" +
-	" \x01(\rR\fexplorePages\"o\n" +
+	" \x01(\rR\fexplorePages\x12\x18\n" +
+	"\ainspect\x18\v \x01(\bR\ainspect\"o\n" +
 	"\x06Window\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x19\n" +

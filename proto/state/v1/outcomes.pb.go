@@ -226,17 +226,21 @@ func (x *ReleaseOutcomes) GetCallsWithoutUnit() uint32 {
 
 // The latest outcomes of a page, a route or the service, since it had a symptom on the new version.
 type OutcomeLog struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Route         uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"`        // a hash; 0 = the service
-	Query         uint32                 `protobuf:"fixed32,2,opt,name=query,proto3" json:"query,omitempty"`        // 0 = the whole route
-	Anonymous     bool                   `protobuf:"varint,3,opt,name=anonymous,proto3" json:"anonymous,omitempty"` // see dona.v1.CallSample.anonymous_read
-	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`            // of the route; private until it has enough users
-	Operation     string                 `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"`
-	Users         []uint32               `protobuf:"fixed32,6,rep,packed,name=users,proto3" json:"users,omitempty"`
-	Entries       []byte                 `protobuf:"bytes,7,opt,name=entries,proto3" json:"entries,omitempty"`
-	Latest        []*LatestFailure       `protobuf:"bytes,8,rep,name=latest,proto3" json:"latest,omitempty"`              // one for each symptom
-	Admitted      []uint64               `protobuf:"fixed64,9,rep,packed,name=admitted,proto3" json:"admitted,omitempty"` // the second, kind and client of the latest outcomes
-	Public        bool                   `protobuf:"varint,10,opt,name=public,proto3" json:"public,omitempty"`            // enough clients have used the route for its name to be stored
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Route     uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"`        // a hash; 0 = the service
+	Query     uint32                 `protobuf:"fixed32,2,opt,name=query,proto3" json:"query,omitempty"`        // 0 = the whole route
+	Anonymous bool                   `protobuf:"varint,3,opt,name=anonymous,proto3" json:"anonymous,omitempty"` // see dona.v1.CallSample.anonymous_read
+	Name      string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`            // of the route; private until it has enough users
+	Operation string                 `protobuf:"bytes,5,opt,name=operation,proto3" json:"operation,omitempty"`
+	Users     []uint32               `protobuf:"fixed32,6,rep,packed,name=users,proto3" json:"users,omitempty"`
+	Entries   []byte                 `protobuf:"bytes,7,opt,name=entries,proto3" json:"entries,omitempty"`
+	Latest    []*LatestFailure       `protobuf:"bytes,8,rep,name=latest,proto3" json:"latest,omitempty"`              // one for each symptom
+	Admitted  []uint64               `protobuf:"fixed64,9,rep,packed,name=admitted,proto3" json:"admitted,omitempty"` // the second, kind and client of the latest outcomes
+	Public    bool                   `protobuf:"varint,10,opt,name=public,proto3" json:"public,omitempty"`            // enough clients have used the route for its name to be stored
+	// These are set if the log is about one change of shape; see dona.v1.ShapeObservation.
+	ShapeId       uint32            `protobuf:"fixed32,11,opt,name=shape_id,json=shapeId,proto3" json:"shape_id,omitempty"`
+	Shapes        []*v1.ShapeChange `protobuf:"bytes,12,rep,name=shapes,proto3" json:"shapes,omitempty"` // that change, and the others of its latest response
+	UsualRate     float32           `protobuf:"fixed32,13,opt,name=usual_rate,json=usualRate,proto3" json:"usual_rate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,6 +343,27 @@ func (x *OutcomeLog) GetPublic() bool {
 		return x.Public
 	}
 	return false
+}
+
+func (x *OutcomeLog) GetShapeId() uint32 {
+	if x != nil {
+		return x.ShapeId
+	}
+	return 0
+}
+
+func (x *OutcomeLog) GetShapes() []*v1.ShapeChange {
+	if x != nil {
+		return x.Shapes
+	}
+	return nil
+}
+
+func (x *OutcomeLog) GetUsualRate() float32 {
+	if x != nil {
+		return x.UsualRate
+	}
+	return 0
 }
 
 type LatestFailure struct {
@@ -579,6 +604,179 @@ func (x *BakeRollback) GetAlarm() string {
 	return ""
 }
 
+// errors/<service>: the uncaught errors that endpoints have reported.
+type ServiceErrors struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variants      []*VariantErrors       `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"` // oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceErrors) Reset() {
+	*x = ServiceErrors{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceErrors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceErrors) ProtoMessage() {}
+
+func (x *ServiceErrors) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceErrors.ProtoReflect.Descriptor instead.
+func (*ServiceErrors) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ServiceErrors) GetVariants() []*VariantErrors {
+	if x != nil {
+		return x.Variants
+	}
+	return nil
+}
+
+type VariantErrors struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	SinceUnix     int64                  `protobuf:"varint,2,opt,name=since_unix,json=sinceUnix,proto3" json:"since_unix,omitempty"` // its first report
+	Instances     []*InstanceErrors      `protobuf:"bytes,3,rep,name=instances,proto3" json:"instances,omitempty"`                   // the latest report of each, oldest first
+	Earlier       *v1.ErrorCounts        `protobuf:"bytes,4,opt,name=earlier,proto3" json:"earlier,omitempty"`                       // the sum for the instances that are no longer listed
+	Inherited     []uint64               `protobuf:"fixed64,5,rep,packed,name=inherited,proto3" json:"inherited,omitempty"`          // IDs of the errors of the versions that served before it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VariantErrors) Reset() {
+	*x = VariantErrors{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VariantErrors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VariantErrors) ProtoMessage() {}
+
+func (x *VariantErrors) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VariantErrors.ProtoReflect.Descriptor instead.
+func (*VariantErrors) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *VariantErrors) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *VariantErrors) GetSinceUnix() int64 {
+	if x != nil {
+		return x.SinceUnix
+	}
+	return 0
+}
+
+func (x *VariantErrors) GetInstances() []*InstanceErrors {
+	if x != nil {
+		return x.Instances
+	}
+	return nil
+}
+
+func (x *VariantErrors) GetEarlier() *v1.ErrorCounts {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+func (x *VariantErrors) GetInherited() []uint64 {
+	if x != nil {
+		return x.Inherited
+	}
+	return nil
+}
+
+type InstanceErrors struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	InstanceId    uint64                 `protobuf:"fixed64,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	Counts        *v1.ErrorCounts        `protobuf:"bytes,2,opt,name=counts,proto3" json:"counts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InstanceErrors) Reset() {
+	*x = InstanceErrors{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InstanceErrors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InstanceErrors) ProtoMessage() {}
+
+func (x *InstanceErrors) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InstanceErrors.ProtoReflect.Descriptor instead.
+func (*InstanceErrors) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *InstanceErrors) GetInstanceId() uint64 {
+	if x != nil {
+		return x.InstanceId
+	}
+	return 0
+}
+
+func (x *InstanceErrors) GetCounts() *v1.ErrorCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
 var File_state_v1_outcomes_proto protoreflect.FileDescriptor
 
 const file_state_v1_outcomes_proto_rawDesc = "" +
@@ -604,7 +802,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\tnewcomers\x18\f \x03(\aR\tnewcomers\x12\x1f\n" +
 	"\vold_clients\x18\r \x03(\aR\n" +
 	"oldClients\x12,\n" +
-	"\x12calls_without_unit\x18\x0e \x01(\rR\x10callsWithoutUnit\"\x9d\x02\n" +
+	"\x12calls_without_unit\x18\x0e \x01(\rR\x10callsWithoutUnit\"\x85\x03\n" +
 	"\n" +
 	"OutcomeLog\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
@@ -617,7 +815,11 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x06latest\x18\b \x03(\v2\x17.state.v1.LatestFailureR\x06latest\x12\x1a\n" +
 	"\badmitted\x18\t \x03(\x06R\badmitted\x12\x16\n" +
 	"\x06public\x18\n" +
-	" \x01(\bR\x06public\"\xbe\x01\n" +
+	" \x01(\bR\x06public\x12\x19\n" +
+	"\bshape_id\x18\v \x01(\aR\ashapeId\x12,\n" +
+	"\x06shapes\x18\f \x03(\v2\x14.dona.v1.ShapeChangeR\x06shapes\x12\x1d\n" +
+	"\n" +
+	"usual_rate\x18\r \x01(\x02R\tusualRate\"\xbe\x01\n" +
 	"\rLatestFailure\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x121\n" +
@@ -639,7 +841,20 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\vdeadline_ms\x18\x05 \x01(\x03R\n" +
 	"deadlineMs\x120\n" +
 	"\x04spec\x18\x06 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12\x14\n" +
-	"\x05alarm\x18\a \x01(\tR\x05alarmB\x97\x01\n" +
+	"\x05alarm\x18\a \x01(\tR\x05alarm\"D\n" +
+	"\rServiceErrors\x123\n" +
+	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantErrorsR\bvariants\"\xce\x01\n" +
+	"\rVariantErrors\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1d\n" +
+	"\n" +
+	"since_unix\x18\x02 \x01(\x03R\tsinceUnix\x126\n" +
+	"\tinstances\x18\x03 \x03(\v2\x18.state.v1.InstanceErrorsR\tinstances\x12.\n" +
+	"\aearlier\x18\x04 \x01(\v2\x14.dona.v1.ErrorCountsR\aearlier\x12\x1c\n" +
+	"\tinherited\x18\x05 \x03(\x06R\tinherited\"_\n" +
+	"\x0eInstanceErrors\x12\x1f\n" +
+	"\vinstance_id\x18\x01 \x01(\x06R\n" +
+	"instanceId\x12,\n" +
+	"\x06counts\x18\x02 \x01(\v2\x14.dona.v1.ErrorCountsR\x06countsB\x97\x01\n" +
 	"\fcom.state.v1B\rOutcomesProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -654,7 +869,7 @@ func file_state_v1_outcomes_proto_rawDescGZIP() []byte {
 	return file_state_v1_outcomes_proto_rawDescData
 }
 
-var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_state_v1_outcomes_proto_goTypes = []any{
 	(*Outcomes)(nil),               // 0: state.v1.Outcomes
 	(*ReleaseOutcomes)(nil),        // 1: state.v1.ReleaseOutcomes
@@ -662,25 +877,35 @@ var file_state_v1_outcomes_proto_goTypes = []any{
 	(*LatestFailure)(nil),          // 3: state.v1.LatestFailure
 	(*Suspicions)(nil),             // 4: state.v1.Suspicions
 	(*BakeRollback)(nil),           // 5: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 6: dona.v1.StartRolloutRequest
-	(*RouteRedirect)(nil),          // 7: state.v1.RouteRedirect
-	(v1.RedirectKind)(0),           // 8: dona.v1.RedirectKind
-	(*v1.RouteWatch)(nil),          // 9: dona.v1.RouteWatch
+	(*ServiceErrors)(nil),          // 6: state.v1.ServiceErrors
+	(*VariantErrors)(nil),          // 7: state.v1.VariantErrors
+	(*InstanceErrors)(nil),         // 8: state.v1.InstanceErrors
+	(*v1.StartRolloutRequest)(nil), // 9: dona.v1.StartRolloutRequest
+	(*RouteRedirect)(nil),          // 10: state.v1.RouteRedirect
+	(*v1.ShapeChange)(nil),         // 11: dona.v1.ShapeChange
+	(v1.RedirectKind)(0),           // 12: dona.v1.RedirectKind
+	(*v1.RouteWatch)(nil),          // 13: dona.v1.RouteWatch
+	(*v1.ErrorCounts)(nil),         // 14: dona.v1.ErrorCounts
 }
 var file_state_v1_outcomes_proto_depIdxs = []int32{
-	1, // 0: state.v1.Outcomes.releases:type_name -> state.v1.ReleaseOutcomes
-	6, // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
-	2, // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
-	7, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
-	3, // 4: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
-	8, // 5: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
-	9, // 6: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
-	6, // 7: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	1,  // 0: state.v1.Outcomes.releases:type_name -> state.v1.ReleaseOutcomes
+	9,  // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
+	2,  // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
+	10, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
+	3,  // 4: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
+	11, // 5: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
+	12, // 6: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
+	13, // 7: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
+	9,  // 8: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
+	7,  // 9: state.v1.ServiceErrors.variants:type_name -> state.v1.VariantErrors
+	8,  // 10: state.v1.VariantErrors.instances:type_name -> state.v1.InstanceErrors
+	14, // 11: state.v1.VariantErrors.earlier:type_name -> dona.v1.ErrorCounts
+	14, // 12: state.v1.InstanceErrors.counts:type_name -> dona.v1.ErrorCounts
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_outcomes_proto_init() }
@@ -695,7 +920,7 @@ func file_state_v1_outcomes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_outcomes_proto_rawDesc), len(file_state_v1_outcomes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1083,6 +1083,7 @@ type VariantHistory struct {
 	RegisteredBakeSeconds uint32                             `protobuf:"varint,5,opt,name=registered_bake_seconds,json=registeredBakeSeconds,proto3" json:"registered_bake_seconds,omitempty"` // from the latest endpoint that had the setting
 	Suspicions            *Suspicions                        `protobuf:"bytes,6,opt,name=suspicions,proto3" json:"suspicions,omitempty"`                                                       // set while the outcomes must be evaluated or deleted
 	BakeRollback          *BakeRollback                      `protobuf:"bytes,7,opt,name=bake_rollback,json=bakeRollback,proto3" json:"bake_rollback,omitempty"`
+	RegisteredInspect     bool                               `protobuf:"varint,8,opt,name=registered_inspect,json=registeredInspect,proto3" json:"registered_inspect,omitempty"` // from the latest endpoint that had the setting
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -1164,6 +1165,13 @@ func (x *VariantHistory) GetBakeRollback() *BakeRollback {
 		return x.BakeRollback
 	}
 	return nil
+}
+
+func (x *VariantHistory) GetRegisteredInspect() bool {
+	if x != nil {
+		return x.RegisteredInspect
+	}
+	return false
 }
 
 // A promoted variant and its fallback. Snapshots depend on it; the evidence is in BakeCalls.
@@ -2399,7 +2407,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xa8\x04\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xd7\x04\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
@@ -2409,7 +2417,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"suspicions\x18\x06 \x01(\v2\x14.state.v1.SuspicionsR\n" +
 	"suspicions\x12;\n" +
-	"\rbake_rollback\x18\a \x01(\v2\x16.state.v1.BakeRollbackR\fbakeRollback\x1a9\n" +
+	"\rbake_rollback\x18\a \x01(\v2\x16.state.v1.BakeRollbackR\fbakeRollback\x12-\n" +
+	"\x12registered_inspect\x18\b \x01(\bR\x11registeredInspect\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +

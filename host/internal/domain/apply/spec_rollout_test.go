@@ -126,7 +126,7 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 	all.NoTraffic = compare("--reshuffle --no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
 
 	// These fields are options of one run, an older form of schedule, the absence of max, and keys without a flag.
-	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto", "accept", "explore_pages", "explore_login", "bake_seconds", "share_limit"}
+	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto", "accept", "explore_pages", "inspect", "explore_login", "bake_seconds", "share_limit"}
 	check := proto.CloneOf(all.Analysis[0])
 	proto.Merge(check, all.Analysis[1])
 	for _, m := range []proto.Message{all, check, all.Schedule[0], all.Routes[0]} {

@@ -57,3 +57,15 @@ func LoadOptional(tx store.ReadTx, key string, m proto.Message) error {
 	}
 	return err
 }
+
+// Inspects returns a service's inspect setting. That of a live rollout takes precedence over the
+// template's, and that over the endpoints'. Each argument may be nil.
+func Inspects(latest *statev1.Rollout, template *donav1.StartRolloutRequest, history *statev1.VariantHistory) bool {
+	switch spec := latest.GetSpec(); {
+	case spec != nil && spec.Inspect != nil && Live(latest):
+		return spec.GetInspect()
+	case template != nil && template.Inspect != nil:
+		return template.GetInspect()
+	}
+	return history.GetRegisteredInspect()
+}
