@@ -35,10 +35,7 @@ func (p *Plane) registerInspect(tx store.Tx, service string, beat *donav1.Endpoi
 		return err
 	}
 	history.RegisteredInspect = beat.GetInspect()
-	if err := p.PutVariantHistory(tx, service, history); err != nil {
-		return err
-	}
-	return p.Republish(tx, service)
+	return p.PutVariantHistory(tx, service, history)
 }
 
 // noteInspectChange publishes a new snapshot if the next template, which may be nil, changes the setting.

@@ -78,12 +78,13 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 	return p.touch(tx, service, change{urgent: true})
 }
 
-// sameRouting reports whether two histories give a snapshot the same last resort and split.
+// sameRouting reports whether two histories give a snapshot the same last resort, split and settings.
 func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
 	sameVariants := slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
 	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch()) && a.Suspicions.GetTrialVariant() == b.Suspicions.GetTrialVariant()
-	return sameVariants && sameTests && bakes.SameRouting(a.Bake, b.Bake)
+	sameSettings := bakes.SameRouting(a.Bake, b.Bake) && a.RegisteredInspect == b.RegisteredInspect
+	return sameVariants && sameTests && sameSettings
 }
 
 // PendingVariants lists the services with a variant that awaits its rollout or retirement, or whose

@@ -11,6 +11,7 @@ const AnyBelow = "/**"
 // Covers reports whether a list of accepted differences includes one, which is SYMPTOM or
 // SYMPTOM:PAGE. An entry may also omit the method, or end in AnyBelow. A route includes its pages,
 // and matches its private name. A prefix cannot match the private names of the routes below it.
+// A page includes its fields.
 func Covers(accepted []string, difference string) bool {
 	symptom, page, _ := strings.Cut(difference, ":")
 	return slices.ContainsFunc(accepted, func(entry string) bool {
@@ -25,6 +26,11 @@ func Uncovered(accepted, differences []string) []string {
 }
 
 func matches(pattern, page string) bool {
+	page, field := SplitField(page)
+	pattern, requiredField := SplitField(pattern)
+	if requiredField != "" && !sameField(requiredField, field) {
+		return false
+	}
 	route, query := SplitPage(page)
 	pattern, requiredQuery := SplitPage(pattern)
 	if route == "" || requiredQuery != "" && requiredQuery != query {

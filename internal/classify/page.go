@@ -28,15 +28,29 @@ func Hash(route string) uint32 {
 func Query(rawQuery string) (hash uint32) {
 	for parameter := range strings.SplitSeq(rawQuery[:min(len(rawQuery), maxQueryLen)], "&") {
 		key, value, _ := strings.Cut(parameter, "=")
-		// Frameworks add parameters such as _rsc, and campaigns add utm_source.
-		isNoise := strings.HasPrefix(key, "_") || strings.HasPrefix(key, "utm_") || isID(key)
-		if key == "" || isNoise {
+		if key == "" || isNoise(key) {
 			continue
 		}
 		if decoded, err := url.QueryUnescape(value); err == nil {
 			value = decoded
 		}
 		hash += Hash(Route(key, value))
+	}
+	return hash
+}
+
+// isNoise recognizes parameters such as _rsc, which frameworks add, and a campaign's utm_source.
+func isNoise(key string) bool {
+	return strings.HasPrefix(key, "_") || strings.HasPrefix(key, "utm_") || isID(key)
+}
+
+// Parameters returns a hash of the names in a query. It includes those with an underscore, such as
+// _embed, because they may select a response's fields.
+func Parameters(rawQuery string) (hash uint32) {
+	for parameter := range strings.SplitSeq(rawQuery[:min(len(rawQuery), maxQueryLen)], "&") {
+		if key, _, _ := strings.Cut(parameter, "="); !isNoise(strings.TrimLeft(key, "_")) {
+			hash += Hash(key)
+		}
 	}
 	return hash
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -29,6 +30,9 @@ func CheckEntry(entry string) error {
 	symptom, page, _ := strings.Cut(entry, ":")
 	if err := CheckDifference(symptom); err != nil {
 		return err
+	}
+	if symptom == classify.ChangedField {
+		page, _ = classify.SplitField(page)
 	}
 	route, query := classify.SplitPage(page)
 	method, rest, hasPath := strings.Cut(route, "/")
@@ -85,6 +89,13 @@ func Differences(c *donav1.Comparison) (names []string) {
 		name := f.GetSymptom() + ":" + f.GetRoute()
 		if f.GetClients() > 0 && oftenIntended(f.GetSymptom()) && !classify.Covers(names, name) {
 			names = append(names, name)
+		}
+	}
+	for _, route := range c.GetSuspectedRoutes() {
+		for _, change := range route.GetShapes() {
+			if name := shape.Difference(change, route.GetRoute()); !classify.Covers(names, name) {
+				names = append(names, name)
+			}
 		}
 	}
 	return classify.Uncovered(c.GetAccepted(), names)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -127,6 +128,9 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 	}
 	if route := decisiveRoute(c, f); route != nil {
 		a.Difference = difference(classify.ParseSymptom(route.GetSymptom()), route.GetRoute())
+		if len(route.GetShapes()) > 0 {
+			a.Difference = shape.Difference(route.Shapes[0], route.GetRoute())
+		}
 		if route.GetProven() {
 			a.Concern = Proven
 		}

@@ -34,24 +34,31 @@ func difference(s classify.Symptom, route string) string {
 // fallback of a release, because the previous version does not suit the migrated data.
 const Migration = "migration"
 
-// Only a rehearsal finds these differences.
+// The rates do not include these differences.
 const (
-	LostMediaType = "media-type"
+	LostMediaType = classify.ChangedKind
 	LostAsset     = "asset"
 	LostCORS      = "cors"
 	NewException  = "exception"
+	Exposed       = "exposed" // a path no longer requires credentials
 )
 
-// CheckDifference validates SYMPTOM or SYMPTOM:ROUTE.
+// CheckDifference validates SYMPTOM or SYMPTOM:ROUTE. A changed shape may have a field after its route.
 func CheckDifference(text string) error {
 	var names []string
 	for s := range classify.None {
 		names = append(names, s.String())
 	}
-	names = append(names, LostMediaType, LostAsset, LostCORS, NewException)
+	names = append(names, LostMediaType, LostAsset, LostCORS, NewException, classify.ChangedField, Exposed)
 	name, route, hasRoute := strings.Cut(text, ":")
 	if !slices.Contains(names, name) {
 		return fmt.Errorf("must be SYMPTOM or SYMPTOM:ROUTE, with one of the symptoms %s", strings.Join(names, ", "))
+	}
+	if page, field := classify.SplitField(route); name == classify.ChangedField && field != "" {
+		if !classify.IsField(field) {
+			return fmt.Errorf("must name one field after the route, such as %q", name+":GET /orders items[].price")
+		}
+		route = page
 	}
 	method, path, _ := strings.Cut(route, " ")
 	anyMethod := path == "" && strings.HasPrefix(route, "/")

@@ -37,13 +37,21 @@ func (r *Record) Evaluate(q Question) (findings []Finding) {
 		return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(b.Failed, a.Failed))
 	})
 	locate(findings)
+	mergeShapes(findings)
 	return slices.DeleteFunc(findings, func(f Finding) bool { return f.Level == 0 })
 }
 
 func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Finding {
 	f, at, s := newFinding(l, latest), l.scope(), classify.ParseSymptom(latest.Symptom)
 	scale := r.scaleOf(at, s)
-	if scale.usual > maxUsualRate || slices.Contains(q.Ignored, latest.Symptom) {
+	workedOnOld, workedOnNew := r.usual.of(at).didBetter(s), r.own.of(at).served() > 0
+	ignored := slices.Contains(q.Ignored, latest.Symptom)
+	if at.shape != 0 {
+		scale = l.shapeScale()
+		workedOnOld, workedOnNew = true, false // or the caller would have refuted it
+		ignored = false
+	}
+	if scale.usual > maxUsualRate || ignored {
 		return f
 	}
 	h := historyOf(l, s, q.Promoted)
@@ -54,13 +62,12 @@ func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Find
 	current := h.from(run.start).controlled()
 	f.Counts, f.Clients = current.counts(), len(current.failuresByClient())
 	f.byPage = current.failuresByPage()
-	f.NeverWorked, f.OlderCallers = r.own.of(at).served() == 0, current.anyFailure(olderCaller)
+	f.NeverWorked, f.OlderCallers = !workedOnNew, current.anyFailure(olderCaller)
 	f.overdue = h.from(run.start).overdue(f.NeverWorked)
 
 	witnesses := h.witnesses(current.worstClient(), q.SameClientsSince.Unix()).controlled()
 	theirRun := witnesses.latestRun(scale)
 	several := theirRun.peak > scale.failure() // which takes two failures
-	workedOnOld := r.usual.of(at).didBetter(s)
 	if !several && isRefusal(s) {
 		scale.limit += cautionScore
 	}

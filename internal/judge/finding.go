@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -29,6 +30,8 @@ type Finding struct {
 	Name    string // of the page or route; empty for the service
 	Code    string // of the latest failure
 	Latest  time.Time
+	// Shapes is set if the finding is a change of shape, which comes first. Symptom only selects its rules then.
+	Shapes []*donav1.ShapeChange
 
 	Counts       // since the failures began
 	Clients      int
@@ -48,7 +51,7 @@ type Finding struct {
 func newFinding(l *log, latest *statev1.LatestFailure) Finding {
 	f := Finding{
 		Symptom: classify.ParseSymptom(latest.Symptom), Name: l.name(), Code: latest.Code, Latest: time.Unix(latest.ReceivedUnix, 0),
-		at: l.scope(), operation: l.Operation, redirect: latest.Redirect,
+		Shapes: l.Shapes, at: l.scope(), operation: l.Operation, redirect: latest.Redirect,
 	}
 	if f.Symptom == classify.RedirectLoop && f.redirect == classify.ToLocalhost { // see symptomOf
 		f.Symptom = classify.Redirect
@@ -61,7 +64,27 @@ func (f Finding) covers(part Finding) bool {
 }
 
 // Difference is the name under which the finding can be accepted.
-func (f Finding) Difference() string { return strings.TrimSuffix(f.Symptom.String()+":"+f.Name, ":") }
+func (f Finding) Difference() string {
+	if f.IsShape() {
+		return shape.Difference(f.Shapes[0], f.Name)
+	}
+	return strings.TrimSuffix(f.Symptom.String()+":"+f.Name, ":")
+}
+
+// IsShape reports whether the finding is a change of shape, which may well be intended.
+func (f Finding) IsShape() bool { return len(f.Shapes) > 0 }
+
+func (f Finding) symptomName() string {
+	name, _, _ := strings.Cut(f.Difference(), ":")
+	return name
+}
+
+func (f Finding) isAccepted(differences []string) bool {
+	if f.IsShape() {
+		return shape.IsAccepted(differences, f.Shapes[0], f.Name)
+	}
+	return classify.Covers(differences, f.Difference())
+}
 
 // Subject names what is affected.
 func (f Finding) Subject() string {
@@ -86,7 +109,7 @@ func (f Finding) Test(now time.Time, promoted bool) *donav1.RouteTest {
 		return nil
 	}
 	return &donav1.RouteTest{
-		Route: f.at.route, Query: f.at.query, Symptom: f.Symptom.String(),
+		Route: f.at.route, Query: f.at.query, Symptom: f.symptomName(),
 		UntilUnix: f.TestUntil.Unix(), OnlyReturning: promoted && isRefusal(f.Symptom),
 	}
 }
@@ -95,6 +118,9 @@ func (f Finding) Test(now time.Time, promoted bool) *donav1.RouteTest {
 // of 5 on v1; users affected: 3".
 func (f Finding) Describe(newName, oldName string) string {
 	text := fmt.Sprintf("%s %s for %d of %d requests on %s", f.Subject(), classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, newName)
+	if f.IsShape() {
+		text = fmt.Sprintf("%s: %s; seen in %d responses on %s", f.Subject(), shape.DescribeAll(f.Shapes, newName, oldName), f.Failed, newName)
+	}
 	if n := f.OldFailed + f.OldWorked; n > 0 {
 		text += fmt.Sprintf(", and %d of %d on %s", f.OldFailed, n, oldName)
 	}

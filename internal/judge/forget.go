@@ -44,7 +44,7 @@ func (r *Record) forgetOutage(s classify.Symptom, since uint32) {
 		return
 	}
 	for _, l := range r.logs {
-		if l.Route != 0 {
+		if l.Route != 0 && l.ShapeId == 0 {
 			l.decoded = slices.DeleteFunc(l.entries(), during)
 		}
 	}
@@ -61,8 +61,7 @@ func (r *Record) Accept(differences []string) bool {
 	covered := map[entry]bool{}
 	for _, l := range r.logs {
 		for _, latest := range l.Latest {
-			f := newFinding(l, latest)
-			if !classify.Covers(differences, f.Difference()) {
+			if !newFinding(l, latest).isAccepted(differences) {
 				continue
 			}
 			for _, e := range l.entries() {

@@ -64,7 +64,7 @@ type log struct {
 	decoded []entry // nil until it is required
 }
 
-func (l *log) scope() scope { return scope{l.Route, l.Query, l.Anonymous} }
+func (l *log) scope() scope { return scope{l.Route, l.Query, l.Anonymous, l.ShapeId} }
 
 func (l *log) entries() []entry {
 	if l.decoded != nil {

@@ -96,10 +96,11 @@ type scope struct {
 	route     uint32 // a hash; 0 = the service
 	query     uint32 // 0 = the route
 	anonymous bool
+	shape     uint32 // see shapes.go; 0 = the responses as a whole
 }
 
 func (s scope) key() uint32 {
-	key := s.route ^ s.query*0x9e3779b1
+	key := s.route ^ s.query*0x9e3779b1 ^ s.shape
 	if s.anonymous {
 		return ^key
 	}
@@ -110,7 +111,8 @@ func (s scope) wholeRoute() scope { return scope{route: s.route, anonymous: s.an
 
 // contains reports whether another scope is a part of this one.
 func (s scope) contains(other scope) bool {
-	return s != other && (s == scope{} || s == other.wholeRoute())
+	isWider := s == scope{} || s == other.wholeRoute()
+	return isWider && s != other && other.shape == 0
 }
 
 func (o Outcome) page() scope {

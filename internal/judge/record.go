@@ -106,6 +106,7 @@ func (r *Record) Add(o Outcome) (note Note) {
 	if !o.Old && r.stored.FirstUnix == 0 {
 		r.stored.FirstUnix = o.Received.Unix()
 	}
+	r.addShapes(o)
 	note.Moved = r.excusesRedirect(o)
 	note.Vacated = note.Moved && !o.Old && !r.own.serves(o.page().wholeRoute())
 	reported, page := o.Symptom, o.page()
@@ -265,7 +266,7 @@ func (r *Record) openLog(s scope) *log {
 	if len(r.logs) >= maxLogs {
 		r.closeLog(slices.MinFunc(r.logs, func(a, b *log) int { return cmp.Compare(r.importance(a), r.importance(b)) }))
 	}
-	l := &log{OutcomeLog: &statev1.OutcomeLog{Route: s.route, Query: s.query, Anonymous: s.anonymous}}
+	l := &log{OutcomeLog: &statev1.OutcomeLog{Route: s.route, Query: s.query, Anonymous: s.anonymous, ShapeId: s.shape}}
 	r.logs = append(r.logs, l)
 	return l
 }
@@ -286,7 +287,7 @@ func (r *Record) importance(l *log) int64 {
 		}
 	}
 	importance := l.Latest[len(l.Latest)-1].ReceivedUnix + perFailure*min(failures, maxFailures)
-	if r.usual.of(l.scope()).didBetter(classify.Failure) {
+	if l.ShapeId != 0 || r.usual.of(l.scope()).didBetter(classify.Failure) {
 		importance += int64(keepTime.Seconds())
 	}
 	return importance

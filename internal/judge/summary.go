@@ -48,7 +48,7 @@ func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time
 			continue
 		}
 		c.SuspectedRoutes = append(c.SuspectedRoutes, &donav1.SuspectedRoute{
-			Route: f.Name, Symptom: f.Symptom.String(), Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
+			Route: f.Name, Symptom: f.symptomName(), Shapes: f.Shapes, Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
 			Corroborated: f.Level >= Corroborated && !now.Before(f.testFrom), Proven: f.Level == Proven,
 			Recent: now.Sub(f.Latest) < recentTime, OlderCallers: f.OlderCallers,
 			Recurring: f.OldFailed <= f.OldWorked && now.Before(f.overdue),
@@ -85,7 +85,7 @@ func (r *Record) onlyFailed(l *log, latest *statev1.LatestFailure) *donav1.Faile
 	h := history{s, l.entries()}
 	first := slices.IndexFunc(h.entries, func(e entry) bool { return e.failedWith(s) })
 	switch {
-	case l.Route == 0, s > classify.Redirect, first < 0:
+	case l.Route == 0, l.ShapeId != 0, s > classify.Redirect, first < 0:
 		return nil
 	case own.served() > 0, !usual.didBetter(s), h.counts().Worked > 0:
 		return nil

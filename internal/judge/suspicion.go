@@ -35,6 +35,7 @@ const (
 type scale struct {
 	usual, broken float64 // failure rates
 	limit         float64
+	noRetries     bool // the response looks like a success, so the next request is no retry
 }
 
 func (r *Record) scaleOf(at scope, s classify.Symptom) scale {
@@ -97,7 +98,7 @@ func (h history) latestRun(s scale) (r run) {
 			if r.peak == 0 {
 				r.start = i
 			}
-			if own.count%maxRetries == 0 || e.second-own.since >= retrySeconds {
+			if s.noRetries || own.count%maxRetries == 0 || e.second-own.since >= retrySeconds {
 				own = retries{since: e.second}
 				r.score = min(r.score+s.failure(), 2*s.limit)
 				r.peak = max(r.peak, r.score)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
 )
 
 // entries names the difference of every page. Many in one directory become a prefix, unless that
@@ -12,7 +13,7 @@ import (
 func (r *run) entries(differing []*page) (entries []string) {
 	var names []string
 	for _, p := range differing {
-		names = append(names, p.loss.Symptom+":"+p.route())
+		names = append(names, p.differences()...)
 	}
 	names = distinct(names)
 	for _, name := range names {
@@ -23,9 +24,17 @@ func (r *run) entries(differing []*page) (entries []string) {
 	return entries
 }
 
+// isAcceptedSingly reports whether a wider name for a symptom would excuse too much.
+func isAcceptedSingly(symptom string) bool {
+	return symptom == classify.ChangedField || symptom == comparison.Exposed
+}
+
 // widen returns the longest suitable prefix of a name, or else the name.
 func (r *run) widen(name string, names []string) string {
 	symptom, _, _ := strings.Cut(name, ":")
+	if isAcceptedSingly(symptom) {
+		return name
+	}
 	for segments := strings.Split(name, "/"); len(segments) > 1; segments = segments[:len(segments)-1] {
 		prefix := []string{strings.Join(segments, "/") + classify.AnyBelow}
 		hidden := func(p *page) bool { return p.outcome == works && classify.Covers(prefix, symptom+":"+p.exactName()) }

@@ -59,7 +59,8 @@ func (r *run) askStable(ctx context.Context, t *probe, canary *fetch.View) bool 
 		return false
 	}
 	stable := r.viewStable(ctx, t.page)
-	if isReference(stable, canary) || t.page.Crawled && isCrawlReference(stable) {
+	suitsCrawl := t.page.Crawled && isCrawlReference(stable)
+	if r.isDenialReference(ctx, t.page, stable, canary) || isReference(stable, canary) || suitsCrawl {
 		r.flaky = r.flaky || t.stable.Failures > 0
 		t.page.Reference, t.stable = stable, fetch.Retries{}
 		return true

@@ -40,7 +40,7 @@ func (r *run) persists(t *probe, canary *fetch.View) bool {
 	case r.options.Static:
 		patience = 0
 	case hasStarted:
-	case canary.Symptom == classify.Failure, canary.Loaded.Throttled:
+	case canary.Symptom == classify.Failure, canary.Loaded.Throttled, t.mayBeLoadingData():
 		patience = coldStartTime
 	}
 	often := !r.flaky || t.attempts >= flakyAttempts || t.busy >= flakyTime
@@ -55,7 +55,7 @@ func confirmationsFor(t *probe, canary *fetch.View) int {
 	switch {
 	case isEnclosed && t.page.Reference.Latency >= fetch.CostlyLatency:
 		return 0
-	case t.loss.Symptom == classify.Empty.String(): // a list, such as a queue, may be empty at times
+	case t.loss.Symptom == classify.Empty.String(), t.loss.Symptom == classify.ChangedField: // a list, such as a queue, may be empty at times
 		return minAttempts
 	}
 	return 1

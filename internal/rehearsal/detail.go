@@ -19,6 +19,8 @@ import (
 const (
 	// maxNamed is how many differences are named one by one. Beyond that, their symptom is.
 	maxNamed = 8
+	// maxInReply is the limit of EvaluateReply.differences.
+	maxInReply = 16
 	// maxNotes is how many notes the detail has.
 	maxNotes = 2
 )
@@ -125,10 +127,12 @@ func (r *run) breach(differing []*page) *pluginv1.EvaluateReply {
 			continue
 		}
 		alike = append(alike, p)
-		names = append(names, p.loss.Symptom+":"+p.route())
+		names = append(names, p.differences()...)
 	}
 	reply.Differences = distinct(names)
-	if len(reply.Differences) > maxNamed {
+	if isAcceptedSingly(first.loss.Symptom) {
+		reply.Differences = reply.Differences[:min(len(reply.Differences), maxInReply)]
+	} else if len(reply.Differences) > maxNamed {
 		reply.Differences = []string{first.loss.Symptom}
 	}
 	switch more := len(alike) - 1; {
@@ -158,7 +162,10 @@ func distinct(all []string) (unique []string) {
 
 // describe returns a sentence such as "GET / on v2 returns 404; it works on v1".
 func (r *run) describe(p *page) string {
-	text := fmt.Sprintf("%s %s; it %s on %s", r.describeRequest(p, r.canary), p.loss.What, cmp.Or(p.loss.Stable, "works"), r.stable.Name)
+	text := r.describeRequest(p, r.canary) + " " + p.loss.What
+	if p.loss.Symptom != classify.ChangedField { // which describes both variants
+		text += fmt.Sprintf("; it %s on %s", cmp.Or(p.loss.Stable, "works"), r.stable.Name)
+	}
 	if p.endpoint != "" {
 		text += "; the endpoint is " + p.endpoint + ", and another one works"
 	}

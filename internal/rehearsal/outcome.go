@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
-	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 )
 
@@ -42,12 +41,9 @@ func (r *run) match(ctx context.Context, t *probe, canary *fetch.View) {
 	}
 }
 
-// noteLimits records what a matching page lacks, or what of it was not tested.
+// noteLimits records what of a matching page was not tested.
 func (r *run) noteLimits(p *page, canary *fetch.View) {
 	request := r.describeRequest(p, r.canary)
-	if lost := p.Reference.Outline.LostKeys(canary.Outline); lost > 0 {
-		r.note("%s lacks %s of %s", request, report.Plural(lost, "JSON key"), r.stable.Name)
-	}
 	if canary.Loaded.Incomplete || canary.Loaded.RateLimited {
 		r.note("%s has assets that were not loaded, because of a limit", request)
 	}

@@ -7,6 +7,8 @@ import (
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
+	"github.com/dodona-project/dodona/internal/shape"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // An outcome is what the rehearsal concludes about a page.
@@ -60,6 +62,9 @@ type page struct {
 	explanation string      // why its loss is an ordinary change
 	absence     string      // how the canary responds, if the page is removed or missing
 
+	stableShape shape.Shape           // of all its references
+	fields      []*donav1.ShapeChange // if its loss is a changed shape
+
 	matched  bool        // an endpoint of the canary responds like reference, even if with a login page
 	accepted bool        // it matches only because a difference is accepted
 	uneven   bool        // another endpoint does not
@@ -89,6 +94,17 @@ func (p *page) isPublic() bool {
 // exactName is what accepted differences are matched with. It may be confidential.
 func (p *page) exactName() string {
 	return classify.ExactPage(classify.Route(http.MethodGet, discover.WithInnerRoute(p.URL).Path), classify.Query(p.URL.RawQuery))
+}
+
+// differences returns the names under which the page's loss is accepted.
+func (p *page) differences() (names []string) {
+	if p.loss.Symptom != classify.ChangedField {
+		return []string{p.loss.Symptom + ":" + p.route()}
+	}
+	for _, c := range p.fields {
+		names = append(names, shape.Difference(c, p.route()))
+	}
+	return names
 }
 
 // route is the name under which a difference is accepted.

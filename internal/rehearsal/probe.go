@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
+	"github.com/dodona-project/dodona/internal/shape"
 )
 
 const (
@@ -41,6 +42,7 @@ type probe struct {
 
 	stable        fetch.Retries
 	confirmations int
+	shape         shape.Shape // of all its responses
 }
 
 // attempt requests a page from the canary, and from stable only if that is required.
@@ -163,9 +165,12 @@ func (r *run) anyLoss(ctx context.Context, t *probe, canary *fetch.View) *rules.
 	case p.Landing && r.lacksLoginRequest(canary):
 		return rules.NotSent
 	case p.LoggedIn:
-		return r.lossOf(p, canary)
+		return cmp.Or(r.lossOf(p, canary), r.lostFields(t, canary))
 	}
-	if found := cmp.Or(r.lostToOnePage(t, canary), r.lossOf(p, canary), r.lostWithinLayout(p, canary)); found != nil {
+	if found := r.lostAuthentication(p, canary); found != nil {
+		return found
+	}
+	if found := cmp.Or(r.lostToOnePage(t, canary), r.lossOf(p, canary), r.lostFields(t, canary), r.lostWithinLayout(p, canary)); found != nil {
 		return found
 	}
 	return r.lostLinks(ctx, p, canary)

@@ -24,6 +24,9 @@ func (r *run) recordWorking(ctx context.Context, p *page, canary *fetch.View) {
 	if p.cause = r.unseenCause(p, canary); p.cause != "" {
 		p.outcome = untested
 	}
+	if stable != nil {
+		r.noteFields(p, canary)
+	}
 	if !r.explorer.Explores || isRepeat {
 		return
 	}

@@ -49,6 +49,7 @@ func (s *Service) routeBy(normal *state) {
 	normal.silent, normal.monitoring = silentIDs(config), monitoringOf(config.Weights)
 	s.ingress.Store(newIngressSettings(config, normal.program))
 	s.followWatch(config.RouteWatch)
+	s.followInspect(config)
 	s.calls.Routes.Update(config.Weights)
 	var guard *canaryGuard
 	if at := slices.IndexFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis); at >= 0 {

@@ -104,7 +104,7 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 	if h.serviceTimeout {
 		h.timeout = cmp.Or(h.service.ingress.Load().timeout, h.timeout)
 	}
-	if a.pick.assigned.use != notSampled {
+	if a.pick.assigned.use != notSampled || h.service.inspects() {
 		var err error
 		if body, err = h.keepOperation(req); err != nil {
 			a.pick.Cancel()

@@ -15,7 +15,6 @@ import (
 
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
-	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
@@ -37,14 +36,16 @@ type attempt struct {
 	grpcDeadline time.Time
 	connecting   atomic.Bool
 	upgraded     atomic.Bool
-	received     atomic.Bool       // part of the response body has arrived
-	isScript     bool              // the response has the media type of HTML, but runs as a script
-	refused      bool              // the endpoint refused the connection
-	reached      bool              // the endpoint accepted the request, but sent no valid response
-	method       string            // the path of a gRPC or gRPC-Web request
-	grpc         bool              // the response is gRPC or gRPC-Web
-	web          *webFrames        // nil unless the response is gRPC-Web
-	graphQL      *graphql.Response // nil unless this is a sampled GraphQL request
+	received     atomic.Bool // part of the response body has arrived
+	isScript     bool        // the response has the media type of HTML, but runs as a script
+	refused      bool        // the endpoint refused the connection
+	reached      bool        // the endpoint accepted the request, but sent no valid response
+	method       string      // the path of a gRPC or gRPC-Web request
+	grpc         bool        // the response is gRPC or gRPC-Web
+	web          *webFrames  // nil unless the response is gRPC-Web
+	inspection   *inspection // nil unless the response is inspected
+	preselected  bool        // the sampler has decided before the request was sent
+	selected     bool        // its decision
 
 	resp   *http.Response
 	body   io.ReadCloser
@@ -155,7 +156,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	if isGRPCWeb(kind) && routes.InRollout() {
 		out.Header.Del("Accept-Encoding") // a compressed body would hide the status
 	}
-	a.selectGraphQL()
+	a.prepareInspection()
 	if out.Host == "" {
 		out.Host = req.URL.Host
 	}

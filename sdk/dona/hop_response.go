@@ -33,8 +33,8 @@ func (a *attempt) wrap(resp *http.Response) {
 	if a.pick.assigned.use != notSampled {
 		a.notePage()
 	}
-	if a.graphQL != nil {
-		a.graphQL.Begin(resp)
+	if a.inspection != nil && a.inspection.body != nil {
+		a.inspection.body.Begin(resp)
 	}
 	if a.grpc = hasGRPCStatus(resp); a.grpc {
 		a.status = flight.GRPCStatus(codes.OK)
@@ -81,8 +81,8 @@ func (a *attempt) Read(p []byte) (int, error) {
 	n, err := a.body.Read(p)
 	if n > 0 {
 		a.received.Store(true)
-		if a.graphQL != nil {
-			a.graphQL.Add(p[:n])
+		if a.inspection != nil && a.inspection.body != nil {
+			a.inspection.body.Add(p[:n])
 		}
 	}
 	if err != nil && a.resetEndsRejection(err) {

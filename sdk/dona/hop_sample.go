@@ -18,20 +18,6 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
-// selectGraphQL decides before a GraphQL request is sent whether it is sampled, because its
-// response must then be readable.
-func (a *attempt) selectGraphQL() {
-	if a.pick.assigned.use == notSampled || a.method != "" || !graphql.IsRequest(a.req) {
-		return
-	}
-	if !a.pick.selected() {
-		a.pick.assigned.use = notSampled
-		return
-	}
-	a.graphQL = new(graphql.Response)
-	graphql.PreferGzip(a.out.Header)
-}
-
 // keepOperation reads the body of a small GraphQL request, and returns the body to send.
 func (h *hop) keepOperation(req *http.Request) (_ io.ReadCloser, err error) {
 	mayRead := h.inbound != nil || inMemory(req)
@@ -76,14 +62,17 @@ func (a *attempt) succeeded(result flight.Result) bool {
 // sample returns the details of an HTTP exchange, or the zero Sample unless it is selected.
 // complete means that the whole body was read.
 func (a *attempt) sample(complete bool) (s report.Sample) {
-	if a.graphQL != nil {
-		s = a.pick.assigned.sample("")
-	} else {
+	graphQLErrors, shapes := a.inspect(complete)
+	switch {
+	case !a.preselected:
 		s = a.pick.sample(a.call.Route)
+	case a.selected && a.pick.assigned.use != notSampled:
+		s = a.pick.assigned.sample("")
 	}
 	if !s.Selected {
 		return s
 	}
+	s.GraphQLErrors, s.Shapes = graphQLErrors, shapes
 	a.describeClient(&s)
 	if a.method != "" {
 		return s
@@ -109,9 +98,7 @@ func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 	case status == http.StatusNotFound:
 		s.ForeignAsset = h.service.isPageFile(req, kind)
 	case status == http.StatusOK:
-		expectsBody := req.Method != http.MethodHead && req.Method != http.MethodOptions
-		s.Empty = complete && expectsBody && !a.received.Load()
-		s.GraphQLErrors = a.graphQL != nil && a.graphQL.HasErrors()
+		s.Empty = complete && expectsBody(req) && !a.received.Load()
 		loadsPage := kind.Page && reqkind.IsHTML(a.resp)
 		s.PageWithoutSticky = loadsPage && h.visit == nil && h.anonymous()
 	case classify.Status(status) == classify.Redirect:

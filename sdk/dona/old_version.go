@@ -82,6 +82,7 @@ func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
 	case sample.Test && h.test != nil:
 		listed := a.resp != nil && slices.Contains(h.test.Statuses, uint32(a.resp.StatusCode))
 		alike := listed || symptom.String() == h.test.Symptom && sample.Redirect != classify.ToOtherSite
+		alike = alike || sample.ShapeSymptom() == h.test.Symptom
 		h.service.failures.NoteResult(h.test, alike || symptom <= classify.NotFound, time.Now())
 		return
 	case sample.Test, result.Class == flight.Abandoned && !a.hung(result):
@@ -91,9 +92,9 @@ func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
 	}
 	outcome := routetest.Failure{
 		Client: h.clientKey(a.req), Variant: a.pick.Endpoint.Variant, Page: routetest.Page{Route: sample.Route, Query: sample.Query, Handler: sample.Handler},
-		Symptom: symptom, Returning: isReturning(sample.Standing), Retried: h.copied, At: time.Now(),
+		Symptom: symptom, Shape: sample.ShapeSymptom(), Returning: isReturning(sample.Standing), Retried: h.copied, At: time.Now(),
 	}
-	if symptom != classify.None && a.resp != nil {
+	if (symptom != classify.None || outcome.Shape != "") && a.resp != nil {
 		outcome.Status, outcome.Referrer = uint32(a.resp.StatusCode), referrerOf(a.req)
 	}
 	h.service.failures.Note(outcome)

@@ -10,6 +10,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
 	"github.com/dodona-project/dodona/sdk/dona/internal/routetest"
 	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
@@ -37,6 +38,7 @@ type Service struct {
 	rehearsal rehearsalState
 	history   pageHistory
 	failures  routetest.Failures
+	shapes    inspect.Table
 	confirmed confirmations
 	probing   sync.Once
 

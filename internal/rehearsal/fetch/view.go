@@ -7,9 +7,12 @@ import (
 	"hash/crc32"
 	"net/http"
 	"net/url"
+	"slices"
 
+	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/shape"
 )
 
 // A View is what one endpoint returned for a page. It keeps no body or headers.
@@ -17,7 +20,8 @@ type View struct {
 	Response
 	Size       int
 	Content    Fingerprint
-	Outline    Outline
+	Shape      *shape.Shape  // nil unless the body is valid JSON
+	Outline    shape.Outline // zero unless it is also complete
 	CORS       CORSGrant
 	HasScripts bool    // also inline ones
 	Assets     []Asset // also those on other hosts
@@ -86,8 +90,8 @@ func (v *Variant) Summarize(p *Target, r Response) *View {
 		d = withText
 	}
 	w := v.read(p, r, d)
-	if w.Succeeded() && IsJSON(w.MediaType) && !w.Truncated {
-		w.Outline = outlineOf(r.Body)
+	if w.Succeeded() && shape.IsJSON(w.MediaType) {
+		w.Shape, w.Outline = shape.Parse(r.Body, !w.Truncated)
 	}
 	if p.Crawled {
 		return w
@@ -188,4 +192,11 @@ func (w *View) IsPartial() bool {
 		return w.Shown.Truncated || len(w.Shown.Lines) == maxQuoted
 	}
 	return w.Truncated || len(w.Lines) == maxQuoted
+}
+
+// Calls reports whether the browser has seen a page request data from a route of its site.
+func (w *View) Calls(route string) bool {
+	return w.Shown != nil && slices.ContainsFunc(slices.Concat(w.Shown.Files, w.Shown.NotSent), func(f File) bool {
+		return f.Kind == browser.Data && !f.Foreign && classify.Route(http.MethodGet, f.URL.Path) == route
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/shape"
 )
 
 // minSize is the smallest body, in bytes, whose shrinking to anything but nothing counts.
@@ -102,7 +103,7 @@ func lostMediaType(stable, canary *fetch.View) *Loss {
 // family gives equivalent media types one name.
 func family(mediaType string) string {
 	switch {
-	case fetch.IsJSON(mediaType):
+	case shape.IsJSON(mediaType):
 		return "json"
 	case classify.IsJavaScript(mediaType):
 		return "javascript"

@@ -61,6 +61,9 @@ func noteUnproven(b *statev1.Bake, e *statev1.BakeEvidence, findings []judge.Fin
 	b.Unproven = verdict.Unproven(e)
 	if len(findings) > 0 {
 		b.Unproven = findings[0].Subject() + " has failed on it"
+		if findings[0].IsShape() {
+			b.Unproven = findings[0].Subject() + " has changed its response"
+		}
 	}
 	b.Expired = b.Unproven != "" && units.ToMS(now) >= b.DeadlineMs
 	if b.Expired {

@@ -52,6 +52,9 @@ func (r release) wayBack() string { return cmp.Or(r.writes, r.reads, r.Earlier[0
 
 // mayAct reports whether a finding may cause a test or a rollback.
 func (r release) mayAct(f judge.Finding) bool {
+	if f.IsShape() && r.phase != inSteps { // callers may rely on the new shape by now
+		return false
+	}
 	// After a rollback, the open pages of the rejected version send requests that the old one refuses.
 	allowed := r.phase == inSteps || r.phase == inBake || f.Symptom == classify.Failure
 	reachable := r.writes != "" || f.HasReads()
@@ -173,7 +176,7 @@ func (l *lineup) evaluate(r release, stored *statev1.ReleaseOutcomes, wall time.
 	}
 	return slices.DeleteFunc(judge.Open(stored).Evaluate(q), func(f judge.Finding) bool {
 		expired := (r.phase == inStandby || r.phase == afterRollback) && wall.Sub(f.Latest) > warningLifetime
-		lacksNewFeature := r.phase == afterRollback && f.Symptom == classify.NotFound
+		lacksNewFeature := r.phase == afterRollback && (f.Symptom == classify.NotFound || f.IsShape())
 		return f.Redundant || expired || lacksNewFeature
 	})
 }

@@ -4,16 +4,12 @@ package graphql
 
 import (
 	"bytes"
-	"compress/gzip"
-	"io"
 	"net/http"
-	"strconv"
 	"strings"
-	"sync"
-)
 
-// MaxPrefix is how many bytes of a response are inspected, before and after decompression.
-const MaxPrefix = 64 << 10
+	"github.com/dodona-project/dodona/internal/shape"
+	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
+)
 
 // IsRequest reports whether a request's path or media types name GraphQL.
 func IsRequest(req *http.Request) bool {
@@ -31,65 +27,9 @@ func IsRequest(req *http.Request) bool {
 	return false
 }
 
-// PreferGzip removes the other encodings from a request that accepts gzip, because a Response
-// cannot read them.
-func PreferGzip(request http.Header) {
-	for item := range strings.SplitSeq(strings.ToLower(strings.Join(request["Accept-Encoding"], ",")), ",") {
-		name, weight, weighted := strings.Cut(strings.ReplaceAll(item, " ", ""), ";q=")
-		q, err := strconv.ParseFloat(weight, 64)
-		acceptable := !weighted || err == nil && q > 0
-		if name == "gzip" && acceptable {
-			request.Set("Accept-Encoding", "gzip")
-			return
-		}
-	}
-}
-
-// Response copies the start of a body as it passes by. It is safe for concurrent use.
-type Response struct {
-	mu       sync.Mutex
-	readable bool
-	gzipped  bool
-	prefix   []byte
-}
-
-// Begin starts to inspect a response, if it is one JSON document with status 200.
-func (r *Response) Begin(resp *http.Response) {
-	mediaType, _, _ := strings.Cut(strings.ToLower(resp.Header.Get("Content-Type")), ";")
-	mediaType = strings.TrimSpace(mediaType)
-	isJSON := mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
-	encoding := strings.ToLower(resp.Header.Get("Content-Encoding"))
-	plain := encoding == "" || encoding == "identity"
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.gzipped = encoding == "gzip"
-	r.readable = resp.StatusCode == http.StatusOK && isJSON
-	r.readable = r.readable && (plain || r.gzipped)
-}
-
-// Add takes the next part of the body.
-func (r *Response) Add(p []byte) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.readable {
-		r.prefix = append(r.prefix, p[:min(len(p), MaxPrefix-len(r.prefix))]...)
-	}
-}
-
-// HasErrors reports whether the body so far has errors, and discards it.
-func (r *Response) HasErrors() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	body := r.prefix
-	r.prefix, r.readable = nil, false
-	if r.gzipped {
-		reader, err := gzip.NewReader(bytes.NewReader(body))
-		if err != nil {
-			return false
-		}
-		body, _ = io.ReadAll(io.LimitReader(reader, MaxPrefix)) // a prefix ends with an error
-	}
-	return hasErrors(body)
+// HasErrors reports whether a response is one JSON document with status 200, and has errors in its prefix.
+func HasErrors(resp *http.Response, prefix []byte) bool {
+	return resp.StatusCode == http.StatusOK && shape.IsJSON(inspect.MediaType(resp)) && hasErrors(prefix)
 }
 
 // hasErrors reports whether a result, or one in a batch, has a list "errors" that is not empty.

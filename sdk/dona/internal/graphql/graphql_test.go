@@ -9,26 +9,29 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
 )
 
 const failure = `{"errors":[{"message":"permission denied"}],"data":null}`
 
-// inspect passes a body to a Response in small parts.
-func inspect(t *testing.T, status int, contentType, encoding string, body []byte) bool {
-	var r Response
-	r.Begin(&http.Response{StatusCode: status, Header: http.Header{"Content-Type": {contentType}, "Content-Encoding": {encoding}}})
+// findsErrors passes a body on in small parts.
+func findsErrors(t *testing.T, status int, contentType, encoding string, body []byte) bool {
+	var b inspect.Body
+	resp := &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {contentType}, "Content-Encoding": {encoding}}}
+	b.Begin(resp)
 	for part := range slices.Chunk(body, 7) {
-		r.Add(part)
+		b.Add(part)
 	}
-	if len(r.prefix) > MaxPrefix {
-		t.Errorf("%d bytes were copied", len(r.prefix))
+	prefix, _ := b.Take()
+	if len(prefix) > inspect.MaxPrefix {
+		t.Errorf("%d bytes were copied", len(prefix))
 	}
-	found := r.HasErrors()
-	r.Add(body)
-	if r.prefix != nil {
+	b.Add(body)
+	if rest, _ := b.Take(); rest != nil {
 		t.Error("the body was kept")
 	}
-	return found
+	return HasErrors(resp, prefix)
 }
 
 func compress(t *testing.T, text string) []byte {
@@ -50,9 +53,9 @@ func TestErrorsInABody(t *testing.T) {
 		" {\n \"data\": {\"a\": [1, {}]},\n \"errors\" : [\n {\"message\": \"m\"} ] }": true,
 		`{"data":{"a":"}]\\"},"errors":[{}]}`:                                          true,
 		`[{"data":{}},` + failure + `]`:                                                true,
-		`{` + padding(MaxPrefix/2) + `,"errors":[{}]}`:                                 true,
-		`{"errors":[{}],` + padding(4*MaxPrefix) + `}`:                                 true,
-		`{` + padding(MaxPrefix) + `,"errors":[{}]}`:                                   false,
+		`{` + padding(inspect.MaxPrefix/2) + `,"errors":[{}]}`:                         true,
+		`{"errors":[{}],` + padding(4*inspect.MaxPrefix) + `}`:                         true,
+		`{` + padding(inspect.MaxPrefix) + `,"errors":[{}]}`:                           false,
 		`{"data":{},"errors":[ ]}`:                                                     false,
 		`{"data":{},"errors":null}`:                                                    false,
 		`{"data":{"errors":[{"field":"name"}]}}`:                                       false,
@@ -65,10 +68,10 @@ func TestErrorsInABody(t *testing.T) {
 		`{"data":"\`: false,
 		``:           false,
 	} {
-		if got := inspect(t, http.StatusOK, "application/json", "", []byte(body)); got != want {
+		if got := findsErrors(t, http.StatusOK, "application/json", "", []byte(body)); got != want {
 			t.Errorf("%.80s: got %t", body, got)
 		}
-		if got := inspect(t, http.StatusOK, "application/json", "gzip", compress(t, body)); got != want {
+		if got := findsErrors(t, http.StatusOK, "application/json", "gzip", compress(t, body)); got != want {
 			t.Errorf("%.80s with gzip: got %t", body, got)
 		}
 	}
@@ -88,7 +91,7 @@ func TestInspectedResponses(t *testing.T) {
 		{200, "application/json", "br", false},
 		{200, "application/json", "gzip", false}, // corrupt
 	} {
-		if got := inspect(t, c.status, c.contentType, c.encoding, []byte(failure)); got != c.want {
+		if got := findsErrors(t, c.status, c.contentType, c.encoding, []byte(failure)); got != c.want {
 			t.Errorf("%v: got %t", c, got)
 		}
 	}
@@ -111,18 +114,6 @@ func TestIsRequest(t *testing.T) {
 		req.Header.Set(c.header, c.value)
 		if got := IsRequest(req); got != c.want {
 			t.Errorf("%v: got %t", c, got)
-		}
-	}
-}
-
-func TestPreferGzip(t *testing.T) {
-	for accepted, want := range map[string]string{
-		"gzip, deflate, br, zstd": "gzip", "br;q=1.0, GZIP; q=0.5": "gzip", "br, gzip;q=0": "br, gzip;q=0", "br": "br", "": "",
-	} {
-		header := http.Header{"Accept-Encoding": {accepted}}
-		PreferGzip(header)
-		if got := header.Get("Accept-Encoding"); got != want {
-			t.Errorf("%q became %q, want %q", accepted, got, want)
 		}
 	}
 }

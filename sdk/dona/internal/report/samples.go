@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 )
@@ -20,6 +21,7 @@ type Sample struct {
 	Query, RedirectRoute    uint32
 	Redirect                donav1.RedirectKind
 	Share                   uint16
+	Shapes                  []*donav1.ShapeObservation
 
 	Selected bool // false = the call has no sample
 
@@ -71,7 +73,7 @@ func (s Sample) proto() *donav1.CallSample {
 		OpenPage: s.OpenPage, Query: s.Query, Redirect: s.Redirect, RedirectRoute: s.RedirectRoute,
 		AnonymousRead: s.AnonymousRead, WorksOnStable: s.WorksOnStable, WorkedForClient: s.WorkedForClient,
 		Handler: s.Handler, Operation: s.Operation, Network: s.Network, Standing: s.Standing,
-		Credentials: s.Credentials, Test: s.Test, Uncounted: s.Uncounted, SharedRoute: s.SharedRoute,
+		Credentials: s.Credentials, Test: s.Test, Uncounted: s.Uncounted, SharedRoute: s.SharedRoute, Shapes: s.Shapes,
 	}
 }
 
@@ -81,4 +83,14 @@ func (s Sample) Symptom(code string, failed bool) classify.Symptom {
 		return classify.None
 	}
 	return classify.Call(&donav1.CallOutcome{Code: code, Sample: s.proto()}, failed)
+}
+
+// ShapeSymptom names the change of shape that a response has, or is empty.
+func (s Sample) ShapeSymptom() string {
+	for _, seen := range s.Shapes {
+		if seen.Change != nil {
+			return shape.Symptom(seen.Change)
+		}
+	}
+	return ""
 }

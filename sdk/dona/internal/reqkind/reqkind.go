@@ -2,6 +2,7 @@
 package reqkind
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"path"
@@ -41,6 +42,26 @@ func Of(req *http.Request) (k Kind) {
 // IsFromBrowserPage excludes programs such as Node.js, which send Sec-Fetch-Mode as a page does.
 func IsFromBrowserPage(req *http.Request) bool {
 	return Of(req).FromPage && strings.HasPrefix(req.UserAgent(), "Mozilla/")
+}
+
+// IsNavigation reports whether a browser will show the response. It excludes programs such as Java's
+// HTTP client, which ask for HTML as a browser does.
+func IsNavigation(req *http.Request) bool {
+	isBrowser := req.Header.Get("Sec-Fetch-Mode") != "" || strings.HasPrefix(req.UserAgent(), "Mozilla/")
+	return isBrowser && Of(req).Page
+}
+
+// IsFromOwnPage reports whether a page of the same site has made a request.
+func IsFromOwnPage(req *http.Request, site *url.URL) bool {
+	if relation := req.Header.Get("Sec-Fetch-Site"); relation != "" {
+		return relation == "same-origin"
+	}
+	source := cmp.Or(req.Referer(), req.Header.Get("Origin"))
+	if source == "" || source == "null" { // on plain HTTP, a referrer policy can hide the page
+		return strings.HasPrefix(req.UserAgent(), "Mozilla/")
+	}
+	from, err := url.Parse(source)
+	return err == nil && strings.EqualFold(from.Hostname(), site.Hostname())
 }
 
 // IsRead reports whether the method is GET or HEAD.

@@ -41,6 +41,7 @@ type Failure struct {
 	Page      Page
 	Referrer  Page // the page that made the request; zero if there is none
 	Symptom   classify.Symptom
+	Shape     string // the symptom of its changed shape, if any
 	Status    uint32
 	Returning bool
 	Retried   bool // the old version has had its attempt
@@ -82,7 +83,7 @@ func (f *Failures) Note(outcome Failure) {
 			f.latest = slices.Delete(f.latest, i, i+1)
 		}
 	}
-	if outcome.Symptom != classify.None {
+	if outcome.Symptom != classify.None || outcome.Shape != "" {
 		f.latest = append(f.latest[max(0, len(f.latest)+1-maxFailures):], outcome)
 	}
 }
@@ -126,6 +127,8 @@ func (f *Failures) testOf(tests []*donav1.RouteTest, failure Failure, now time.T
 		case t.Variant != failure.Variant, t.OnlyReturning && !failure.Returning:
 		case t.Route != 0 && t.Route != classify.Hash(failure.Page.Route):
 		case t.Query != 0 && t.Query != max(failure.Page.Query+failure.Page.Handler, classify.NoQuery):
+		case t.Symptom == failure.Shape:
+			return t
 		case failure.Page.Accepted(t.Accepted, failure.Symptom):
 		case t.Symptom == failure.Symptom.String(), slices.Contains(t.Statuses, failure.Status):
 			return t

@@ -50,6 +50,7 @@ func (o *options) settings(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 	spec.Accept = append(spec.Accept, o.accepted...)
 	spec.Explore = cmp.Or(o.explore, spec.Explore)
 	spec.ExplorePages = cmp.Or(o.pages, spec.ExplorePages)
+	spec.Inspect = cmp.Or(o.inspect, spec.Inspect)
 	for _, warning := range safepath.PrefixWarnings(spec.RehearseExclude) {
 		a.Warnf("the exclusion %s", warning)
 	}
@@ -123,6 +124,10 @@ func rolloutFields(spec *donav1.StartRolloutRequest) strict.Fields {
 		"explore":          func(v strict.Value) { spec.Explore = explore.Modes()[max(v.Enum(explore.Modes()...), 0)] },
 		"explore_login":    func(v strict.Value) { spec.ExploreLogin = readLogin(v) },
 		"explore_pages":    func(v strict.Value) { v.Uint(&spec.ExplorePages, 0, explore.MaxPages) },
+		"inspect": func(v strict.Value) {
+			spec.Inspect = new(false)
+			v.Bool(spec.Inspect)
+		},
 		"accept": func(v strict.Value) {
 			v.Items(comparison.MaxAccepted, func(_ int, item strict.Value) { spec.Accept = append(spec.Accept, settings.ReadAccepted(item)) })
 		},

@@ -1,0 +1,280 @@
+package shape
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/bits"
+	"slices"
+)
+
+const whitespace = " \t\r\n"
+
+// outlineDepth is how many objects may enclose a list that an Outline considers.
+const outlineDepth = 2
+
+// An Outline has the facts about one JSON document that are compared even without the inspect setting.
+type Outline struct {
+	Kind               string // such as "a JSON list"; empty if the document is invalid or cut off
+	HasItems           bool   // it is a list with items, or has one near the top
+	EmptyLists         bool
+	HasData, HasErrors bool // as in a GraphQL response
+}
+
+// Parse returns the shape of a JSON document, or nil if it is invalid. Unless it is complete, it may
+// be cut off anywhere.
+func Parse(document []byte, complete bool) (*Shape, Outline) {
+	if !isValid(document, complete) {
+		return nil, Outline{}
+	}
+	p := parser{Shape: OfKind(JSON), rest: document}
+	switch p.value(p.insert(field{}), position{inOutline: true}) {
+	case objectType:
+		p.outline.Kind = "a JSON object"
+	case listType:
+		p.outline.Kind = "a JSON list"
+	default:
+		p.outline.Kind = "a single JSON value"
+	}
+	if p.outline.HasErrors {
+		p.withErrors = 1
+	}
+	if !complete {
+		return p.Shape, Outline{}
+	}
+	return p.Shape, p.outline
+}
+
+func isValid(document []byte, complete bool) bool {
+	if complete {
+		return json.Valid(document)
+	}
+	err := json.NewDecoder(bytes.NewReader(document)).Decode(new(json.RawMessage))
+	return err == nil || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// A parser reads the start of a valid document. Unlike a json.Decoder, it copies no value.
+type parser struct {
+	*Shape
+	outline Outline
+	rest    []byte
+	filled  []int // the fields with a value in the objects that are open
+}
+
+type position struct {
+	depth     int
+	inOutline bool
+}
+
+// peek skips separators, and returns the next byte, or 0 at the end.
+func (p *parser) peek() byte {
+	for i, c := range p.rest {
+		if c > ' ' && c != ',' && c != ':' {
+			p.rest = p.rest[i:]
+			return c
+		}
+	}
+	p.rest = nil
+	return 0
+}
+
+func typeOf(first byte) jsonType {
+	switch first {
+	case 0:
+		return 0
+	case '{':
+		return objectType
+	case '[':
+		return listType
+	case '"':
+		return stringType
+	case 't', 'f':
+		return booleanType
+	case 'n':
+		return nullType
+	}
+	return numberType
+}
+
+// value reads the value of a field, which may be unrecorded. It returns 0 at the document's end.
+func (p *parser) value(at int, pos position) jsonType {
+	t := typeOf(p.peek())
+	if at != unrecorded {
+		p.fields[at].types |= t
+	}
+	switch {
+	case pos.depth == maxDepth, at == unrecorded && !pos.inOutline:
+		p.skip()
+	case t == objectType:
+		p.object(at, pos)
+	case t == listType:
+		p.list(at, pos)
+	default:
+		p.skip()
+	}
+	return t
+}
+
+// skip passes over a value of any depth.
+func (p *parser) skip() {
+	for depth := 0; ; {
+		switch p.peek() {
+		case 0:
+			return
+		case '"':
+			p.text()
+		case '{', '[':
+			depth++
+			p.rest = p.rest[1:]
+		case '}', ']':
+			depth--
+			p.rest = p.rest[1:]
+		default:
+			for len(p.rest) > 0 && !endsLiteral(p.rest[0]) {
+				p.rest = p.rest[1:]
+			}
+		}
+		if depth <= 0 {
+			return
+		}
+	}
+}
+
+func endsLiteral(c byte) bool { return c == ',' || c == '}' || c == ']' }
+
+// text reads a string, and returns it with its escapes.
+func (p *parser) text() []byte {
+	rest := p.rest
+	for i := 1; i < len(rest); i++ {
+		switch rest[i] {
+		case '\\':
+			i++
+		case '"':
+			p.rest = rest[i+1:]
+			return rest[1:i]
+		}
+	}
+	p.rest = nil
+	return nil
+}
+
+// closes reads the end of an object or list, unless the document is cut off before it.
+func (p *parser) closes() bool {
+	if p.peek() == 0 {
+		return false
+	}
+	p.rest = p.rest[1:]
+	return true
+}
+
+func (p *parser) atItem() bool {
+	next := p.peek()
+	return next != ']' && next != 0
+}
+
+func (p *parser) list(at int, pos position) {
+	p.rest = p.rest[1:]
+	item := unrecorded
+	if p.atItem() {
+		item = p.child(at, []byte(itemKey))
+		p.outline.HasItems = p.outline.HasItems || pos.inOutline
+	} else {
+		p.outline.EmptyLists = p.outline.EmptyLists || pos.inOutline
+	}
+	var types jsonType
+	for p.atItem() {
+		types |= p.value(item, position{depth: pos.depth + 1})
+	}
+	hasValue := item != unrecorded && types&^nullType != 0
+	if hasValue {
+		p.fields[item].values++
+	}
+	if (p.closes() || hasValue) && at != unrecorded {
+		p.fields[at].lists++
+	}
+}
+
+func (p *parser) object(at int, pos position) {
+	p.rest = p.rest[1:]
+	inner := position{depth: pos.depth + 1, inOutline: pos.inOutline && pos.depth < outlineDepth}
+	first := len(p.filled)
+	var types jsonType
+	for p.peek() == '"' {
+		key := p.text()
+		if p.peek() == 0 {
+			break
+		}
+		if pos.depth == 0 {
+			p.noteResult(key)
+		}
+		if string(key) == "errors" || string(key) == "warnings" { // these are better empty
+			p.skip()
+			continue
+		}
+		if isID(key) {
+			key = []byte(anyKey)
+		}
+		child := p.child(at, key)
+		t := p.value(child, inner) &^ nullType
+		types |= t
+		if t != 0 && child != unrecorded && !slices.Contains(p.filled[first:], child) {
+			p.filled = append(p.filled, child)
+		}
+	}
+	children := p.filled[first:]
+	p.filled = p.filled[:first]
+	if at != unrecorded && p.looksLikeMap(at, children, types) {
+		p.fields[at].isMap = true
+	}
+	if p.closes() && at != unrecorded {
+		p.fields[at].objects++
+		for _, child := range children {
+			p.fields[child].values++
+		}
+	}
+}
+
+// noteResult is called before the value of a top-level key.
+func (p *parser) noteResult(key []byte) {
+	switch t := typeOf(p.peek()); {
+	case string(key) == "data":
+		p.outline.HasData = t != nullType
+	case string(key) == "errors" && t == listType:
+		items := parser{rest: p.rest[1:]}
+		p.outline.HasErrors = items.atItem()
+	}
+}
+
+// looksLikeMap reports whether an object's keys may be data, such as the names of users: its values
+// have one type, and most of its keys are unusual for fields. The items of a list are records.
+func (p *parser) looksLikeMap(at int, children []int, types jsonType) bool {
+	key := p.fields[at].key
+	isEnvelope := len(children) == 1 && (at == 0 || key == "data")
+	if key == itemKey || isEnvelope || bits.OnesCount8(uint8(types)) != 1 {
+		return false
+	}
+	common := 0
+	for _, child := range children {
+		if p.fields[child].isCommon {
+			common++
+		}
+	}
+	return 2*common < len(children)
+}
+
+// child returns the position of a field, which it inserts if necessary.
+func (p *parser) child(parent int, key []byte) int {
+	if parent == unrecorded {
+		return unrecorded
+	}
+	const prime = 16777619 // of FNV-1a
+	id := (p.fields[parent].id ^ '.') * prime
+	for _, c := range key {
+		id = (id ^ uint32(c)) * prime
+	}
+	if at, found := p.index[id]; found {
+		return at
+	}
+	return p.insert(field{id: id, parent: parent, key: string(key), isCommon: isCommon(key)})
+}
