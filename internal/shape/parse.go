@@ -247,10 +247,11 @@ func (p *parser) noteResult(key []byte) {
 }
 
 // looksLikeMap reports whether an object's keys may be data, such as the names of users: its values
-// have one type, and most of its keys are unusual for fields. The items of a list are records.
+// have one type, and at least half of its keys are unusual for fields. The items of a list are records.
 func (p *parser) looksLikeMap(at int, children []int, types jsonType) bool {
 	key := p.fields[at].key
-	isEnvelope := len(children) == 1 && (at == 0 || key == "data")
+	wrapsOne := len(children) == 1 && types&(objectType|listType) != 0
+	isEnvelope := wrapsOne && (at == 0 || key == "data")
 	if key == itemKey || isEnvelope || bits.OnesCount8(uint8(types)) != 1 {
 		return false
 	}
@@ -260,7 +261,7 @@ func (p *parser) looksLikeMap(at int, children []int, types jsonType) bool {
 			common++
 		}
 	}
-	return 2*common < len(children)
+	return 2*common <= len(children)
 }
 
 // child returns the position of a field, which it inserts if necessary.

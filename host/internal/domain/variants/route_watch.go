@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/judge"
+	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -117,6 +118,10 @@ func (s suspicions) coverUntried(r release, worked []uint32) {
 func describeWarning(service string, r release, f judge.Finding) string {
 	warning := fmt.Sprintf("%s keeps failing on %s; see dona rollout status %s; it %s for %d of %d requests; users affected: %d",
 		f.Subject(), r.Variant, service, classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, f.Clients)
+	if f.IsShape() {
+		warning = fmt.Sprintf("%s has changed: %s; seen in %d responses; users affected: %d",
+			f.Subject(), shape.Describe(f.Shapes[0], r.Variant, r.Earlier[0]), f.Failed, f.Clients)
+	}
 	if f.IsPrivate() {
 		warning += "; the proxy's log has the path for this hash"
 	}

@@ -191,7 +191,7 @@ func (c siteClient) do(a action) bool {
 		latency: time.Duration(float64(40*time.Millisecond) * math.Exp(0.5*c.random.NormFloat64())),
 	}
 	if a.graphQL != "" || strings.HasPrefix(a.path, "/api/") {
-		x.json = `{"data":{}}`
+		x.json = untidyJSON(x)
 	}
 	afterPromotion := c.sincePromotion() >= 0
 	response, variant := c.sim.send(choose(c.random, c.sim.proxies...), x)
@@ -206,7 +206,8 @@ func (c siteClient) do(a action) bool {
 	if afterPromotion && variant == stable && a.method == http.MethodGet {
 		c.result.oldPages++
 	}
-	return response.Code == http.StatusOK && (!faulty || c.plan.fault.symptom == "slow")
+	succeeded := response.Code == http.StatusOK || response.Code == http.StatusSeeOther
+	return succeeded && (!faulty || c.plan.fault.symptom == "slow")
 }
 
 // identify adapts the headers of an anonymous browser to the client.

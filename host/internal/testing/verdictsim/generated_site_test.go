@@ -132,6 +132,8 @@ func (g *generatedSite) respond(x *exchange) {
 		symptoms[g.plan.fault.symptom](x)
 		x.faulty = true
 		g.faultOccurred.Store(true)
+	case a == saveNote && g.plan.healthy(): // so that an invalid form with status 200 has another shape
+		x.status, x.location = http.StatusSeeOther, viewBoard.path
 	}
 }
 
