@@ -52,7 +52,7 @@ var (
 
 // flagGroups divides long lists of flags.
 var flagGroups = map[string][]helpGroup{
-	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
+	"dona run":      {{"Application", "variant address check-listener done-file rehearse rehearse-url explore explore-pages bake inspect"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona register": {{"Application", "variant address"}, healthFlags, shutdownFlags, endpointFlags, enrollmentFlags},
 	"dona proxy": {
 		{"Serving", "listen service sites sticky compress no-via cache-dir"},

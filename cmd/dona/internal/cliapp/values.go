@@ -3,12 +3,24 @@ package cliapp
 import (
 	"fmt"
 	"math"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/shared/units"
 )
+
+// OptionalBool adds a boolean flag that leaves its value nil unless it is given.
+func OptionalBool(flags *pflag.FlagSet, value **bool, name, usage string) {
+	flags.BoolFunc(name, usage, func(text string) error {
+		on, err := strconv.ParseBool(text)
+		*value = &on
+		return err
+	})
+}
 
 // ParseBasisPoints converts a percentage with at most two decimals to basis points.
 func ParseBasisPoints(text string) (uint32, error) {

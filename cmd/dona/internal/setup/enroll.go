@@ -49,7 +49,7 @@ func (p *Plan) Invite(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	site := Settings{Service: s.Service, Command: s.Command, Health: s.Health, HealthHost: s.HealthHost, ShortLastDrain: s.ShortLastDrain, Remote: s.Advertise}
+	site := Settings{Service: s.Service, Command: s.Command, Health: s.Health, HealthHost: s.HealthHost, ShortLastDrain: s.ShortLastDrain, Inspect: s.Inspect, Remote: s.Advertise}
 	site.Containers = s.Containers
 	text, err := json.Marshal(Invitation{site, c})
 	return invitationPrefix + base64.RawURLEncoding.EncodeToString(text), err

@@ -38,6 +38,9 @@ func runFlags(site, first Settings) (flags []flag) {
 	if site.Bake {
 		flags = append(flags, bakeFlag)
 	}
+	if site.Inspect {
+		flags = append(flags, inspectFlag)
+	}
 	if site.WholeSite {
 		flags = append(flags, flag{"--explore-pages", strconv.Itoa(explore.WholeSitePages)})
 	}

@@ -32,6 +32,7 @@ type Settings struct {
 	ShortLastDrain bool `json:"short_last_drain,omitempty"` // set when a site is first set up
 	Bake           bool `json:"bake,omitempty"`             // likewise
 	WholeSite      bool `json:"whole_site,omitempty"`       // likewise
+	Inspect        bool `json:"inspect,omitempty"`          // likewise
 
 	Containers
 

@@ -67,7 +67,7 @@ func (s sites) withFirst(service string, anyName bool) sites {
 	others = append(others, Settings{
 		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
 		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Explore: old.Explore, Removed: old.Removed,
-		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake, WholeSite: old.WholeSite, Containers: old.Containers,
+		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake, WholeSite: old.WholeSite, Inspect: old.Inspect, Containers: old.Containers,
 	})
 	for i := range others {
 		if anyName {
@@ -147,6 +147,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 		if isNew {
 			s.Command, s.Health, s.HealthHost = r.Join.Command, r.Join.Health, r.Join.HealthHost
 			s.ShortLastDrain = r.Join.ShortLastDrain
+			s.Inspect = r.Join.Inspect
 			s.Containers = r.Join.Containers
 		}
 	}
@@ -156,6 +157,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 		s.ShortLastDrain = true
 		s.Bake = true
 		s.WholeSite = true
+		s.Inspect = true
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""

@@ -6,6 +6,7 @@ import "fmt"
 var (
 	compressFlag  = flag{"--compress", ""}
 	bakeFlag      = flag{"--bake", "24h"}
+	inspectFlag   = flag{"--inspect", ""}
 	lastDrainFlag = flag{"--last-drain-timeout", "1s"}
 )
 
@@ -39,6 +40,13 @@ func (p *Plan) Notes() (notes []string) {
 		note("A replaced version keeps running as the fallback until visitors have used the new one, for up to %s. To turn that off, add --bake 0 to RUN_ARGS in %s.", bakeFlag.value, env)
 	default:
 		note("To release faster, and keep a fallback until visitors have used a new version, add --rehearse %s to RUN_ARGS in %s.", joinFlags([]flag{bakeFlag}), env)
+	}
+	switch {
+	case p.saved.find(site.Service).Inspect, p.machine.setsFlag(env, "RUN_ARGS", inspectFlag.name):
+	case site.Inspect:
+		note("Releases compare the JSON fields of responses, and the uncaught errors in the application's output. To turn that off, add --inspect=false to RUN_ARGS in %s.", env)
+	default:
+		note("To also compare the JSON fields of responses, and the uncaught errors in the application's output, add --inspect to RUN_ARGS in %s.", env)
 	}
 	if site.Engine != "" && p.saved.find(site.Service).Engine == "" {
 		note("The unit of %s has the group docker, which is equivalent to root. Its containers do not; never mount %s or Docker's socket in them.", site.Service, stateDir(site.Service))

@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime/debug"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -90,11 +89,7 @@ Exit codes: 0 no difference, 5 the versions differ, 11 nothing was compared, 1 n
 	f.StringVar(&o.report, "report", "", "write an HTML `FILE` with screenshots of the pages that differ or have changed")
 	f.StringVar(&o.markdown, "markdown", "", "write the result as a Markdown `FILE`, for a pull request")
 	f.Uint32Var(&o.pages, "pages", 0, "the `number` of pages that links and sitemaps may add (default: the file's value, or 500 if both versions are local, or 40)")
-	f.BoolFunc("inspect", "also fail if a JSON field is lost or has another type, or if JSON no longer requires credentials", func(text string) error {
-		on, err := strconv.ParseBool(text)
-		o.inspect = &on
-		return err
-	})
+	cliapp.OptionalBool(f, &o.inspect, "inspect", "also fail if a JSON field is lost or has another type, or if JSON no longer requires credentials")
 	f.BoolVar(&o.ignoreRobots, "ignore-robots", false, "ignore robots.txt and the nofollow of whole pages, as a staging site requires")
 	f.StringArrayVar(&o.oldHeaders, "old-header", nil, "`'NAME: VALUE'` to send only to the old version, for a gateway in front of it; repeatable")
 	f.StringArrayVar(&o.newHeaders, "new-header", nil, "`'NAME: VALUE'` to send only to the new version, such as a protected preview; repeatable")

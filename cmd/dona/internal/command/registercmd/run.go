@@ -114,6 +114,7 @@ $DONA_RUN_FLAGS has the flags that apply unless the command line sets them.`,
 	o.addFlags(cmd.Flags(), "HOST, HOST:PORT or :PORT that clients connect to (default: the address that reaches the hosts, and a free port)")
 	cmd.Flags().BoolVar(&checkListener, "check-listener", true, "if dona chose the port, register it only if the command's own processes listen on it")
 	o.addRehearsalFlags(cmd.Flags())
+	cliapp.OptionalBool(cmd.Flags(), &o.Endpoint.Inspect, "inspect", "count the uncaught errors in the command's output, and set inspect for the service, so that Dodona also compares the JSON fields of responses")
 	cmd.Flags().StringVar(&o.doneFile, "done-file", "", "file to create if the variant is retired or rolled back, so that a service manager can disable it")
 	return cmd
 }
