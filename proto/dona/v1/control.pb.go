@@ -1402,11 +1402,11 @@ func (x *EndpointHeartbeat) GetErrors() *ErrorCounts {
 	return nil
 }
 
-// The uncaught errors that an application has printed since its instance started.
+// The uncaught errors that an application has printed since it was started.
 type ErrorCounts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Errors        []*UncaughtError       `protobuf:"bytes,1,rep,name=errors,proto3" json:"errors,omitempty"`          // at most 64
-	Incomplete    bool                   `protobuf:"varint,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // there were more kinds of error, or some output was not read
+	ProcessId     uint64                 `protobuf:"fixed64,1,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"` // random, and the same in all reports about that start
+	Errors        []*UncaughtError       `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`                          // at most 64
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1441,6 +1441,13 @@ func (*ErrorCounts) Descriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *ErrorCounts) GetProcessId() uint64 {
+	if x != nil {
+		return x.ProcessId
+	}
+	return 0
+}
+
 func (x *ErrorCounts) GetErrors() []*UncaughtError {
 	if x != nil {
 		return x.Errors
@@ -1448,22 +1455,13 @@ func (x *ErrorCounts) GetErrors() []*UncaughtError {
 	return nil
 }
 
-func (x *ErrorCounts) GetIncomplete() bool {
-	if x != nil {
-		return x.Incomplete
-	}
-	return false
-}
-
 // One kind of uncaught error. It never includes the error's message.
 type UncaughtError struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`     // a hash that does not depend on line numbers, directories or the name of a bundle
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`       // a hash that does not depend on line numbers, directories or the name of a bundle
 	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`   // such as KeyError
-	Place         string                 `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"` // the file, line and function, as far as they are known
+	Place         string                 `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"` // such as "views.py:12 in show"; the function may be absent
 	Count         uint32                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	FirstUnix     int64                  `protobuf:"varint,5,opt,name=first_unix,json=firstUnix,proto3" json:"first_unix,omitempty"`
-	LastUnix      int64                  `protobuf:"varint,6,opt,name=last_unix,json=lastUnix,proto3" json:"last_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1498,11 +1496,11 @@ func (*UncaughtError) Descriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *UncaughtError) GetId() uint64 {
+func (x *UncaughtError) GetId() string {
 	if x != nil {
 		return x.Id
 	}
-	return 0
+	return ""
 }
 
 func (x *UncaughtError) GetType() string {
@@ -1522,20 +1520,6 @@ func (x *UncaughtError) GetPlace() string {
 func (x *UncaughtError) GetCount() uint32 {
 	if x != nil {
 		return x.Count
-	}
-	return 0
-}
-
-func (x *UncaughtError) GetFirstUnix() int64 {
-	if x != nil {
-		return x.FirstUnix
-	}
-	return 0
-}
-
-func (x *UncaughtError) GetLastUnix() int64 {
-	if x != nil {
-		return x.LastUnix
 	}
 	return 0
 }
@@ -9003,8 +8987,8 @@ type Comparison struct {
 	BlockedAddresses uint32            `protobuf:"varint,13,opt,name=blocked_addresses,json=blockedAddresses,proto3" json:"blocked_addresses,omitempty"` // anonymous clients that only the canary blocks; their requests are not compared
 	BlockedRequests  uint32            `protobuf:"varint,14,opt,name=blocked_requests,json=blockedRequests,proto3" json:"blocked_requests,omitempty"`    // their rejections that were counted before they were recognized
 	SuspectedRoutes  []*SuspectedRoute `protobuf:"bytes,15,rep,name=suspected_routes,json=suspectedRoutes,proto3" json:"suspected_routes,omitempty"`     // the strongest evidence first
-	NewErrors        []*UncaughtError  `protobuf:"bytes,16,rep,name=new_errors,json=newErrors,proto3" json:"new_errors,omitempty"`                       // with inspect: those that only the canary has printed, the most frequent first
-	ErrorsCompared   bool              `protobuf:"varint,17,opt,name=errors_compared,json=errorsCompared,proto3" json:"errors_compared,omitempty"`       // the output of both variants is being read
+	NewErrors        []*UncaughtError  `protobuf:"bytes,16,rep,name=new_errors,json=newErrors,proto3" json:"new_errors,omitempty"`                       // with inspect: those that only the canary has printed and that are not accepted, the most frequent first
+	ErrorsCompared   bool              `protobuf:"varint,17,opt,name=errors_compared,json=errorsCompared,proto3" json:"errors_compared,omitempty"`       // the output of both variants is read; otherwise new_errors is empty
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -10239,20 +10223,16 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
 	"\r_bake_secondsB\n" +
 	"\n" +
-	"\b_inspect\"]\n" +
-	"\vErrorCounts\x12.\n" +
-	"\x06errors\x18\x01 \x03(\v2\x16.dona.v1.UncaughtErrorR\x06errors\x12\x1e\n" +
+	"\b_inspect\"\\\n" +
+	"\vErrorCounts\x12\x1d\n" +
 	"\n" +
-	"incomplete\x18\x02 \x01(\bR\n" +
-	"incomplete\"\x9b\x01\n" +
+	"process_id\x18\x01 \x01(\x06R\tprocessId\x12.\n" +
+	"\x06errors\x18\x02 \x03(\v2\x16.dona.v1.UncaughtErrorR\x06errors\"_\n" +
 	"\rUncaughtError\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +
 	"\x05place\x18\x03 \x01(\tR\x05place\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\x12\x1d\n" +
-	"\n" +
-	"first_unix\x18\x05 \x01(\x03R\tfirstUnix\x12\x1b\n" +
-	"\tlast_unix\x18\x06 \x01(\x03R\blastUnix\"R\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"R\n" +
 	"\x15GetDrainStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
 	"\vendpoint_id\x18\x02 \x01(\tR\n" +

@@ -604,7 +604,7 @@ func (x *BakeRollback) GetAlarm() string {
 	return ""
 }
 
-// errors/<service>: the uncaught errors that endpoints have reported.
+// svc/<service>/errors: the uncaught errors that endpoints have reported.
 type ServiceErrors struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variants      []*VariantErrors       `protobuf:"bytes,1,rep,name=variants,proto3" json:"variants,omitempty"` // oldest first
@@ -649,13 +649,13 @@ func (x *ServiceErrors) GetVariants() []*VariantErrors {
 	return nil
 }
 
+// A variant has this record if its output is read, even without an error.
 type VariantErrors struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
-	SinceUnix     int64                  `protobuf:"varint,2,opt,name=since_unix,json=sinceUnix,proto3" json:"since_unix,omitempty"` // its first report
-	Instances     []*InstanceErrors      `protobuf:"bytes,3,rep,name=instances,proto3" json:"instances,omitempty"`                   // the latest report of each, oldest first
-	Earlier       *v1.ErrorCounts        `protobuf:"bytes,4,opt,name=earlier,proto3" json:"earlier,omitempty"`                       // the sum for the instances that are no longer listed
-	Inherited     []uint64               `protobuf:"fixed64,5,rep,packed,name=inherited,proto3" json:"inherited,omitempty"`          // IDs of the errors of the versions that served before it
+	Errors        []*StoredError         `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"`
+	Inherited     map[string]int64       `protobuf:"bytes,3,rep,name=inherited,proto3" json:"inherited,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // when the versions before it last printed an error, by its ID
+	Replaced      bool                   `protobuf:"varint,4,opt,name=replaced,proto3" json:"replaced,omitempty"`                                                                             // it has lost a rollout, so its next process may be another build
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -697,56 +697,50 @@ func (x *VariantErrors) GetVariant() string {
 	return ""
 }
 
-func (x *VariantErrors) GetSinceUnix() int64 {
+func (x *VariantErrors) GetErrors() []*StoredError {
 	if x != nil {
-		return x.SinceUnix
-	}
-	return 0
-}
-
-func (x *VariantErrors) GetInstances() []*InstanceErrors {
-	if x != nil {
-		return x.Instances
+		return x.Errors
 	}
 	return nil
 }
 
-func (x *VariantErrors) GetEarlier() *v1.ErrorCounts {
-	if x != nil {
-		return x.Earlier
-	}
-	return nil
-}
-
-func (x *VariantErrors) GetInherited() []uint64 {
+func (x *VariantErrors) GetInherited() map[string]int64 {
 	if x != nil {
 		return x.Inherited
 	}
 	return nil
 }
 
-type InstanceErrors struct {
+func (x *VariantErrors) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
+}
+
+type StoredError struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	InstanceId    uint64                 `protobuf:"fixed64,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	Counts        *v1.ErrorCounts        `protobuf:"bytes,2,opt,name=counts,proto3" json:"counts,omitempty"`
+	Error         *v1.UncaughtError      `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // with the sum of by_process
+	ByProcess     map[uint64]uint32      `protobuf:"bytes,2,rep,name=by_process,json=byProcess,proto3" json:"by_process,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	LatestUnix    int64                  `protobuf:"varint,3,opt,name=latest_unix,json=latestUnix,proto3" json:"latest_unix,omitempty"` // when that sum last grew
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *InstanceErrors) Reset() {
-	*x = InstanceErrors{}
+func (x *StoredError) Reset() {
+	*x = StoredError{}
 	mi := &file_state_v1_outcomes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *InstanceErrors) String() string {
+func (x *StoredError) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*InstanceErrors) ProtoMessage() {}
+func (*StoredError) ProtoMessage() {}
 
-func (x *InstanceErrors) ProtoReflect() protoreflect.Message {
+func (x *StoredError) ProtoReflect() protoreflect.Message {
 	mi := &file_state_v1_outcomes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -758,23 +752,30 @@ func (x *InstanceErrors) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use InstanceErrors.ProtoReflect.Descriptor instead.
-func (*InstanceErrors) Descriptor() ([]byte, []int) {
+// Deprecated: Use StoredError.ProtoReflect.Descriptor instead.
+func (*StoredError) Descriptor() ([]byte, []int) {
 	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *InstanceErrors) GetInstanceId() uint64 {
+func (x *StoredError) GetError() *v1.UncaughtError {
 	if x != nil {
-		return x.InstanceId
-	}
-	return 0
-}
-
-func (x *InstanceErrors) GetCounts() *v1.ErrorCounts {
-	if x != nil {
-		return x.Counts
+		return x.Error
 	}
 	return nil
+}
+
+func (x *StoredError) GetByProcess() map[uint64]uint32 {
+	if x != nil {
+		return x.ByProcess
+	}
+	return nil
+}
+
+func (x *StoredError) GetLatestUnix() int64 {
+	if x != nil {
+		return x.LatestUnix
+	}
+	return 0
 }
 
 var File_state_v1_outcomes_proto protoreflect.FileDescriptor
@@ -843,18 +844,24 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x04spec\x18\x06 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12\x14\n" +
 	"\x05alarm\x18\a \x01(\tR\x05alarm\"D\n" +
 	"\rServiceErrors\x123\n" +
-	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantErrorsR\bvariants\"\xce\x01\n" +
+	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantErrorsR\bvariants\"\xf8\x01\n" +
 	"\rVariantErrors\x12\x18\n" +
-	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1d\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12-\n" +
+	"\x06errors\x18\x02 \x03(\v2\x15.state.v1.StoredErrorR\x06errors\x12D\n" +
+	"\tinherited\x18\x03 \x03(\v2&.state.v1.VariantErrors.InheritedEntryR\tinherited\x12\x1a\n" +
+	"\breplaced\x18\x04 \x01(\bR\breplaced\x1a<\n" +
+	"\x0eInheritedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xdf\x01\n" +
+	"\vStoredError\x12,\n" +
+	"\x05error\x18\x01 \x01(\v2\x16.dona.v1.UncaughtErrorR\x05error\x12C\n" +
 	"\n" +
-	"since_unix\x18\x02 \x01(\x03R\tsinceUnix\x126\n" +
-	"\tinstances\x18\x03 \x03(\v2\x18.state.v1.InstanceErrorsR\tinstances\x12.\n" +
-	"\aearlier\x18\x04 \x01(\v2\x14.dona.v1.ErrorCountsR\aearlier\x12\x1c\n" +
-	"\tinherited\x18\x05 \x03(\x06R\tinherited\"_\n" +
-	"\x0eInstanceErrors\x12\x1f\n" +
-	"\vinstance_id\x18\x01 \x01(\x06R\n" +
-	"instanceId\x12,\n" +
-	"\x06counts\x18\x02 \x01(\v2\x14.dona.v1.ErrorCountsR\x06countsB\x97\x01\n" +
+	"by_process\x18\x02 \x03(\v2$.state.v1.StoredError.ByProcessEntryR\tbyProcess\x12\x1f\n" +
+	"\vlatest_unix\x18\x03 \x01(\x03R\n" +
+	"latestUnix\x1a<\n" +
+	"\x0eByProcessEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x97\x01\n" +
 	"\fcom.state.v1B\rOutcomesProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -869,7 +876,7 @@ func file_state_v1_outcomes_proto_rawDescGZIP() []byte {
 	return file_state_v1_outcomes_proto_rawDescData
 }
 
-var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_state_v1_outcomes_proto_goTypes = []any{
 	(*Outcomes)(nil),               // 0: state.v1.Outcomes
 	(*ReleaseOutcomes)(nil),        // 1: state.v1.ReleaseOutcomes
@@ -879,33 +886,36 @@ var file_state_v1_outcomes_proto_goTypes = []any{
 	(*BakeRollback)(nil),           // 5: state.v1.BakeRollback
 	(*ServiceErrors)(nil),          // 6: state.v1.ServiceErrors
 	(*VariantErrors)(nil),          // 7: state.v1.VariantErrors
-	(*InstanceErrors)(nil),         // 8: state.v1.InstanceErrors
-	(*v1.StartRolloutRequest)(nil), // 9: dona.v1.StartRolloutRequest
-	(*RouteRedirect)(nil),          // 10: state.v1.RouteRedirect
-	(*v1.ShapeChange)(nil),         // 11: dona.v1.ShapeChange
-	(v1.RedirectKind)(0),           // 12: dona.v1.RedirectKind
-	(*v1.RouteWatch)(nil),          // 13: dona.v1.RouteWatch
-	(*v1.ErrorCounts)(nil),         // 14: dona.v1.ErrorCounts
+	(*StoredError)(nil),            // 8: state.v1.StoredError
+	nil,                            // 9: state.v1.VariantErrors.InheritedEntry
+	nil,                            // 10: state.v1.StoredError.ByProcessEntry
+	(*v1.StartRolloutRequest)(nil), // 11: dona.v1.StartRolloutRequest
+	(*RouteRedirect)(nil),          // 12: state.v1.RouteRedirect
+	(*v1.ShapeChange)(nil),         // 13: dona.v1.ShapeChange
+	(v1.RedirectKind)(0),           // 14: dona.v1.RedirectKind
+	(*v1.RouteWatch)(nil),          // 15: dona.v1.RouteWatch
+	(*v1.UncaughtError)(nil),       // 16: dona.v1.UncaughtError
 }
 var file_state_v1_outcomes_proto_depIdxs = []int32{
 	1,  // 0: state.v1.Outcomes.releases:type_name -> state.v1.ReleaseOutcomes
-	9,  // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
+	11, // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
 	2,  // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
-	10, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
+	12, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
 	3,  // 4: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
-	11, // 5: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
-	12, // 6: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
-	13, // 7: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
-	9,  // 8: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
+	13, // 5: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
+	14, // 6: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
+	15, // 7: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
+	11, // 8: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
 	7,  // 9: state.v1.ServiceErrors.variants:type_name -> state.v1.VariantErrors
-	8,  // 10: state.v1.VariantErrors.instances:type_name -> state.v1.InstanceErrors
-	14, // 11: state.v1.VariantErrors.earlier:type_name -> dona.v1.ErrorCounts
-	14, // 12: state.v1.InstanceErrors.counts:type_name -> dona.v1.ErrorCounts
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	8,  // 10: state.v1.VariantErrors.errors:type_name -> state.v1.StoredError
+	9,  // 11: state.v1.VariantErrors.inherited:type_name -> state.v1.VariantErrors.InheritedEntry
+	16, // 12: state.v1.StoredError.error:type_name -> dona.v1.UncaughtError
+	10, // 13: state.v1.StoredError.by_process:type_name -> state.v1.StoredError.ByProcessEntry
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_outcomes_proto_init() }
@@ -920,7 +930,7 @@ func file_state_v1_outcomes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_outcomes_proto_rawDesc), len(file_state_v1_outcomes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

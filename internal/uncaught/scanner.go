@@ -1,0 +1,150 @@
+package uncaught
+
+import (
+	"bytes"
+	"regexp"
+	"strings"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+const (
+	// maxLine is how many bytes of a line are read. One line of a structured log can have a whole trace.
+	maxLine = 32 << 10
+	// maxGap is how many other lines may separate two parts of a trace, such as those of a long message.
+	maxGap = 40
+)
+
+type language uint8
+
+const (
+	none language = iota
+	python
+	php
+	golang
+	named // Node.js, Java and Ruby, which print the error's type and then the innermost frame
+)
+
+// A scanner finds the traces in one stream. A line may start with any prefix, such as a time or the
+// name of a container.
+type scanner struct {
+	found   func(*donav1.UncaughtError)
+	partial []byte // the line that has not ended yet
+	skips   bool   // its start is missing
+
+	trace    trace
+	language language // of that trace
+	gap      int      // the lines since its latest part
+
+	heading heading
+	python  pythonState
+	php     phpState
+	callee  string // the line before, which has the function of a Go frame
+}
+
+// write takes the next bytes of the stream.
+func (s *scanner) write(p []byte) {
+	for {
+		line, rest, ended := bytes.Cut(p, []byte("\n"))
+		s.partial = append(s.partial, line[:min(len(line), maxLine-len(s.partial))]...)
+		if !ended {
+			return
+		}
+		if !s.skips {
+			s.readPhysical(string(s.partial))
+		}
+		s.partial, s.skips, p = s.partial[:0], false, rest
+	}
+}
+
+// skip continues after missing output. A part of a trace could be mistaken for another error.
+func (s *scanner) skip() { *s = scanner{found: s.found, skips: true} }
+
+// idle counts the latest trace, unless its type is still to come.
+func (s *scanner) idle() {
+	if s.language != python || !s.python.inFrames {
+		s.finish()
+	}
+}
+
+var (
+	color    = regexp.MustCompile("\x1b\\[[0-9;]*m")
+	unescape = strings.NewReplacer(`\n`, "\n", `\r`, "", `\t`, "\t", `\"`, `"`, `\\`, `\`, `\/`, "/", `\u003c`, "<", `\u003e`, ">")
+	// valueStart matches up to the start of the last string value in JSON or logfmt.
+	valueStart = regexp.MustCompile(`^.*(?:[^\\]": ?|\w=)"`)
+)
+
+func (s *scanner) readPhysical(line string) {
+	line = strings.TrimRight(line, "\r")
+	if strings.Contains(line, "\x1b") {
+		line = color.ReplaceAllString(line, "")
+	}
+	first, _, hasEscapes := strings.Cut(line, `\n`)
+	hasTrace := hasEscapes && containsAny(line, `\n    at `, `\n\tat `, `\n  File `, `\n#0 `, `.go:`, `.rb:`)
+	if !hasTrace {
+		s.read(line)
+		return
+	}
+	if !containsAny(first, " error: ", "panic") { // PHP and Go name the error before its trace
+		line = line[len(valueStart.FindString(first)):]
+	}
+	for inner := range strings.SplitSeq(unescape.Replace(line), "\n") {
+		s.read(inner)
+	}
+}
+
+func (s *scanner) read(line string) {
+	s.gap++
+	s.heading.age++
+	isPart := s.readPython(line) || s.readPHP(line) || s.readGo(line) || s.readNamed(line)
+	switch {
+	case isPart:
+		s.gap = 0
+	case s.gap > maxGap:
+		s.finish()
+	}
+	s.callee = line
+}
+
+// begin starts a trace, or the next error of the current one's chain.
+func (s *scanner) begin(l language, isChained bool) {
+	if !isChained || s.language != l {
+		s.finish()
+	}
+	s.language, s.trace.isFirst = l, true
+}
+
+func (s *scanner) finish() {
+	if s.language == none {
+		return
+	}
+	if s.language == php {
+		s.endPHPFrame("")
+	}
+	if e := s.trace.result(); e != nil {
+		s.found(e)
+	}
+	s.trace, s.language, s.python = trace{}, none, pythonState{}
+}
+
+// A heading is the latest line that names an error. It counts only if a frame follows.
+type heading struct {
+	language  language
+	errorType string
+	isChained bool
+	age       int // in lines
+}
+
+// addFrame adds a frame to the trace that the latest heading starts, or else to the current one.
+func (s *scanner) addFrame(l language, f frame) bool {
+	if h := s.heading; h.language == l && h.age <= maxGap {
+		s.begin(l, h.isChained)
+		s.trace.setType(h.errorType)
+	}
+	s.heading = heading{}
+	if s.language != l {
+		return false
+	}
+	s.trace.addOuter(f)
+	return true
+}
