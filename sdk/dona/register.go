@@ -62,6 +62,10 @@ type OwnEndpoint struct {
 
 	// Inspect is the service's inspect setting, unless its rollout settings have one. nil keeps it.
 	Inspect *bool
+
+	// UncaughtErrors is optional, and is called for each heartbeat. It returns the same message until
+	// the counts change, and must not modify one that it has returned.
+	UncaughtErrors func() *donav1.ErrorCounts
 }
 
 func (e *OwnEndpoint) check() error {
@@ -123,6 +127,7 @@ type Registration struct {
 	leaseID     string
 	beats       uint64 // acknowledged at the end
 	problem     error
+	sentErrors  *donav1.ErrorCounts
 }
 
 // Register registers an endpoint until the registration or the client is closed. It fails if e
@@ -491,5 +496,21 @@ func (r *Registration) beat(sequence *uint64) *donav1.EndpointHeartbeat {
 		Zone: e.Zone, Labels: e.Labels, Capacity: e.Capacity, Utilization: r.utilization, InFlight: r.inFlight, Sequence: *sequence,
 		InstanceId: r.instance, Draining: r.draining || r.leaving || r.starting || failed, Failed: failed, Failure: failure,
 		ReleaseId: e.Release, AutoRollout: e.AutoRollout, Reconnected: r.leaseID != "", Rehearse: e.Rehearse, RehearseUrl: e.RehearseURL,
-		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect}
+		Explore: e.Explore, ExplorePages: e.ExplorePages, BakeSeconds: e.BakeSeconds, Inspect: e.Inspect, Errors: r.errorsToSend(*sequence)}
+}
+
+// errorsRepeatEvery is how often a stream repeats unchanged error counts, because a host may have lost them.
+const errorsRepeatEvery = 12
+
+// errorsToSend returns nil if a heartbeat can omit the error counts. The caller holds mu.
+func (r *Registration) errorsToSend(sequence uint64) *donav1.ErrorCounts {
+	if r.endpoint.UncaughtErrors == nil {
+		return nil
+	}
+	counts := r.endpoint.UncaughtErrors()
+	if counts == r.sentErrors && sequence%errorsRepeatEvery != 1 {
+		return nil
+	}
+	r.sentErrors = counts
+	return counts
 }

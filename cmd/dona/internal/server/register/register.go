@@ -83,6 +83,7 @@ type supervisor struct {
 	Config
 	child        *childproc.Group   // nil without a command
 	exited       <-chan struct{}    // nil without a command
+	output       *output            // nil unless the command's output is read
 	registration *dona.Registration // nil until the first passing health check
 	starting     *dona.Registration // reports a slow start until then; nil otherwise
 	served       bool               // a host has accepted a registration
@@ -97,6 +98,12 @@ func Run(ctx context.Context, c Config) (err error) {
 		// Otherwise a different application would be registered as this variant.
 		if c.Health.check(ctx, c.Endpoint.Address) == nil {
 			return fmt.Errorf("%s is already in use: its health check passes before the command has started", c.Endpoint.Address)
+		}
+		if inspect := c.Endpoint.Inspect; inspect != nil && *inspect {
+			if s.output, err = inspectOutput(c.Command, c.Log); err != nil {
+				return fmt.Errorf("read the command's output: %w", err)
+			}
+			defer s.output.close(c.StopTimeout)
 		}
 		if s.child, err = childproc.Start(c.Command, c.Log); err != nil {
 			err = fmt.Errorf("start the command: %w", err)
@@ -218,6 +225,9 @@ func permanent(err error) bool {
 // setHealth registers on first use, so a crash during startup is also reported.
 func (s *supervisor) setHealth(ctx context.Context, change healthChange) (err error) {
 	r, e := &s.registration, s.Endpoint
+	if s.output != nil {
+		e.UncaughtErrors = s.output.Counts
+	}
 	s.healthySince = time.Now()
 	if change.cause != nil {
 		s.healthySince = time.Time{}
@@ -246,6 +256,9 @@ func (s *supervisor) reportCrash(ctx context.Context) error {
 		message += "; it must keep running in the foreground, and dona cannot stop a daemon that it started"
 	}
 	s.Log.Error(message, "status", state)
+	if s.output != nil {
+		s.output.Flush() // so that the report includes the error that caused the crash
+	}
 	if atStartup {
 		// Losing the port is not the variant's fault, and its address must not be registered.
 		if err := s.checkListener(); err != nil {
