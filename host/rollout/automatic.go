@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -58,12 +59,13 @@ func (c *Controller) watchVariants(ctx context.Context, service string, alarms m
 	}
 }
 
-// withSymptoms returns the services whose canary has routes to evaluate.
+// withSymptoms returns the services whose canary has routes or errors to evaluate.
 func withSymptoms(tx store.ReadTx, live []store.Entry) (services []string, err error) {
 	for _, e := range live {
 		outcomes, loadErr := calls.LoadOutcomes(tx, e.Member)
-		err = cmp.Or(err, loadErr) // continuing after a cache miss lets a remote store batch the reads
-		if outcomes.HasSymptoms() {
+		printed, printedErr := apperrors.Load(tx, e.Member)
+		err = cmp.Or(err, loadErr, printedErr) // continuing after a cache miss lets a remote store batch the reads
+		if outcomes.HasSymptoms() || printed.HasErrors() {
 			services = append(services, e.Member)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/flaghistory"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/internal/state/purge"
@@ -93,7 +94,7 @@ func deleteSettings(tx store.Tx, service string) error {
 	if _, err := dropSilent(tx, service, func(*statev1.SilentEndpoint) bool { return true }); err != nil {
 		return err
 	}
-	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, templateKey, variantsKey, pages.Key} {
+	for _, key := range []func(string) string{urgentKey, removedKey, weightsKey, quarantineKey, policyKey, planKey, planningKey, zonesKey, crashesKey, lastresort.Key, sharedKey, templateKey, variantsKey, pages.Key, apperrors.Key} {
 		if err := tx.Delete(key(service)); err != nil {
 			return err
 		}

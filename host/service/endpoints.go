@@ -57,6 +57,9 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	if err := p.registerInspect(tx, lease.Scope, beat); err != nil {
 		return err
 	}
+	if err := reportErrors(tx, lease.Scope, beat.Variant, beat.Errors, !beat.Reconnected); err != nil {
+		return err
+	}
 	next := &statev1.EndpointState{
 		Endpoint: &donav1.Endpoint{
 			Id: beat.EndpointId, Address: beat.Address, Variant: beat.Variant, Region: beat.Region, Zone: beat.Zone,

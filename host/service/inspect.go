@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -36,6 +37,21 @@ func (p *Plane) registerInspect(tx store.Tx, service string, beat *donav1.Endpoi
 	}
 	history.RegisteredInspect = beat.GetInspect()
 	return p.PutVariantHistory(tx, service, history)
+}
+
+// reportErrors records the error counts of a heartbeat, which may be nil. isFirst means that its
+// process has just started.
+func reportErrors(tx store.Tx, service, variant string, counts *donav1.ErrorCounts, isFirst bool) error {
+	if counts == nil {
+		return nil
+	}
+	switch inspect, err := inspects(tx, service, true); {
+	case err != nil:
+		return err
+	case !inspect:
+		return apperrors.Clear(tx, service)
+	}
+	return apperrors.Report(tx, service, variant, counts, isFirst)
 }
 
 // noteInspectChange publishes a new snapshot if the next template, which may be nil, changes the setting.

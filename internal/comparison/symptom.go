@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/uncaught"
 )
 
 // margins has, for each symptom, the smallest increase in the rate that matters: for the
@@ -49,10 +50,16 @@ func CheckDifference(text string) error {
 	for s := range classify.None {
 		names = append(names, s.String())
 	}
-	names = append(names, LostMediaType, LostAsset, LostCORS, NewException, classify.ChangedField, Exposed)
+	names = append(names, LostMediaType, LostAsset, LostCORS, NewException, classify.ChangedField, Exposed, uncaught.Symptom)
 	name, route, hasRoute := strings.Cut(text, ":")
 	if !slices.Contains(names, name) {
 		return fmt.Errorf("must be SYMPTOM or SYMPTOM:ROUTE, with one of the symptoms %s", strings.Join(names, ", "))
+	}
+	if name == uncaught.Symptom && hasRoute {
+		if !uncaught.IsID(route) {
+			return fmt.Errorf("must have the ID from the error's warning, such as %q", name+":1a2b3c4d")
+		}
+		return nil
 	}
 	if page, field := classify.SplitField(route); name == classify.ChangedField && field != "" {
 		if !classify.IsField(field) {

@@ -12,8 +12,10 @@ import (
 // noEvidence begins the host's warning about a rehearsal that compared no page.
 const noEvidence = "the rehearsal is no evidence, because "
 
-// keepsFailing is part of the host's warning about a route that looks worse.
-const keepsFailing = " keeps failing on "
+// isAboutRoute recognizes the host's warning about a route that looks worse, or whose response has changed.
+func isAboutRoute(warning string) bool {
+	return strings.Contains(warning, " keeps failing on ") || strings.Contains(warning, " has changed: ")
+}
 
 // rolloutWarnings returns an Event for each of the host's warnings, and for a weak rehearsal.
 func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
@@ -39,7 +41,7 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 		case strings.HasPrefix(warning, "browsers load pages "):
 			problem, _, _ := strings.Cut(warning, "; ")
 			warn("SessionsAtRisk", sentences(problem, w.stickyAdvice()))
-		case !strings.Contains(warning, keepsFailing):
+		case !isAboutRoute(warning):
 			warn("CanaryWarning", warning)
 		}
 	}
@@ -50,7 +52,7 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 // counts keep changing, which must not repeat the Event.
 func suspectedRoutes(r *donav1.RolloutStatus) (all []notice) {
 	for _, warning := range r.GetWarnings() {
-		if subject, _, _ := strings.Cut(warning, "; "); strings.Contains(subject, keepsFailing) {
+		if subject, _, _ := strings.Cut(warning, "; "); isAboutRoute(subject) {
 			all = append(all, notice{event{corev1.EventTypeWarning, "RouteSuspected", clip(warning)}, subject})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/uncaught"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -114,7 +115,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	for _, a := range applicableChecks(st) {
 		checks.add(quote(checkName(a)), checkResult(st, a), quote(checkDetail(st, a)))
 	}
-	tables := []*table{traffic, failedRoutesTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
+	tables := []*table{traffic, failedRoutesTable(d.GetComparison(), quote), errorsTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
 	r.tables = slices.DeleteFunc(tables, func(t *table) bool { return len(t.rows) == 1 })
 	return r
 }
@@ -131,6 +132,15 @@ func nextAction(st *donav1.RolloutStatus, quote func(string) string) string {
 		return "if you need to go back, run: " + quote("dona rollout rollback "+st.GetService())
 	}
 	return ""
+}
+
+func errorsTable(c *donav1.Comparison, quote func(string) string) *table {
+	t := &table{right: columns(2)}
+	t.add("New uncaught error", "Place", "Count", "Difference")
+	for _, e := range c.GetNewErrors() {
+		t.add(quote(e.GetType()), quote(e.GetPlace()), fmt.Sprint(e.GetCount()), quote(uncaught.Difference(e)))
+	}
+	return t
 }
 
 func failedRoutesTable(c *donav1.Comparison, quote func(string) string) *table {

@@ -23,7 +23,7 @@ func (m *fakeMachine) wantNoFlag(file, name string) {
 
 func TestNewMachineGetsTheSwitches(t *testing.T) {
 	m := newMachine(t)
-	m.setup(site("example.com"), "").wantNotes(t, "The proxy compresses", "waits 1s", "for up to 24h")
+	m.setup(site("example.com"), "").wantNotes(t, "The proxy compresses", "waits 1s", "for up to 24h", "add --inspect=false to")
 	for _, r := range []Request{removal("web"), otherSite("shop", "shop.example.com")} {
 		m.setup(r, "")
 	}
@@ -31,21 +31,23 @@ func TestNewMachineGetsTheSwitches(t *testing.T) {
 	m.wantFile(proxyFlagsFile, "--compress")
 	m.wantFile(webFlags, "--last-drain-timeout 1s")
 	m.wantFile(webFlags, "--bake 24h")
+	m.wantFile(webFlags, "--inspect")
 }
 
 func TestExistingMachineGetsOnlyAdvice(t *testing.T) {
 	m := releasedMachine(t)
-	m.setup(site(), "").wantNotes(t, "add --compress to", "add --last-drain-timeout 1s to", "add --rehearse --bake 24h to")
-	m.setup(otherSite("blog", "blog.example.com"), "").wantNotes(t, "add --compress to", "waits 1s", "for up to 24h")
+	m.setup(site(), "").wantNotes(t, "add --compress to", "add --last-drain-timeout 1s to", "add --rehearse --bake 24h to", "add --inspect to")
+	m.setup(otherSite("blog", "blog.example.com"), "").wantNotes(t, "add --compress to", "waits 1s", "for up to 24h", "add --inspect=false to")
 	m.wantNoFlag(webFlags, "--last-drain-timeout")
 	m.wantNoFlag(webFlags, "--bake")
+	m.wantNoFlag(webFlags, "--inspect")
 	if err := os.Remove(m.path(stateFile)); err != nil {
 		t.Fatal(err)
 	}
 	m.setup(site("example.com"), "")
 	m.wantNoFlag(proxyFlagsFile, "--compress")
 
-	m = releasedMachine(t, "--sticky", "--sticky --compress=false", "--health /up", "--bake 0 --drain-timeout 1m --health /up")
+	m = releasedMachine(t, "--sticky", "--sticky --compress=false", "--health /up", "--bake 0 --inspect=false --drain-timeout 1m --health /up")
 	m.setup(site(), "").wantNotes(t)
 }
 

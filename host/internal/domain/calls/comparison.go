@@ -1,9 +1,11 @@
 package calls
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
@@ -45,7 +47,22 @@ func LoadComparison(tx store.ReadTx, service string, r *statev1.Rollout, wall ti
 		record.Summarize(summary, spec.GetCanaryVariant(), spec.GetStableVariant(), wall)
 		comparison.ExcuseMoves(summary, record.HasMoved)
 	}
-	return summary, err
+	return summary, cmp.Or(err, compareErrors(tx, service, r, summary))
+}
+
+// compareErrors adds the uncaught errors that are new in a rollout's canary.
+func compareErrors(tx store.ReadTx, service string, r *statev1.Rollout, c *donav1.Comparison) error {
+	printed, err := apperrors.Load(tx, service)
+	release := ReleaseOf(r)
+	c.ErrorsCompared = printed.IsRead(release.Variant) && printed.IsRead(release.Earlier[0])
+	if err != nil || !c.ErrorsCompared {
+		return err
+	}
+	accepted, err := rollouts.AcceptedIn(tx, r)
+	for _, e := range printed.New(release.Variant, release.Earlier, accepted) {
+		c.NewErrors = append(c.NewErrors, e.Error)
+	}
+	return err
 }
 
 // FinishComparison keeps only the summary of a rollout that has ended, without client hashes.

@@ -57,13 +57,16 @@ func (m *Manager) followBake(tx store.Tx, l *lineup) (*statev1.BakeCalls, error)
 }
 
 // noteUnproven records what a bake still waits for.
-func noteUnproven(b *statev1.Bake, e *statev1.BakeEvidence, findings []judge.Finding, now time.Time) {
-	b.Unproven = verdict.Unproven(e)
-	if len(findings) > 0 {
+func noteUnproven(b *statev1.Bake, e *statev1.BakeEvidence, findings []judge.Finding, hasNewErrors bool, now time.Time) {
+	switch {
+	case len(findings) > 0 && findings[0].IsShape():
+		b.Unproven = findings[0].Subject() + " has changed its response"
+	case len(findings) > 0:
 		b.Unproven = findings[0].Subject() + " has failed on it"
-		if findings[0].IsShape() {
-			b.Unproven = findings[0].Subject() + " has changed its response"
-		}
+	case hasNewErrors:
+		b.Unproven = "it has printed a new uncaught error"
+	default:
+		b.Unproven = verdict.Unproven(e)
 	}
 	b.Expired = b.Unproven != "" && units.ToMS(now) >= b.DeadlineMs
 	if b.Expired {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/processes"
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
@@ -184,7 +185,15 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 			}
 		}
 	})
-	if err != nil || outcome != promoted {
+	switch {
+	case err != nil, outcome == noOutcome:
+		return err
+	case outcome != promoted:
+		return apperrors.EndRollout(tx, spec.GetService(), spec.GetStableVariant(), spec.GetCanaryVariant(), false)
+	}
+	// A return to an earlier version is not compared, and does not make the later one's errors old.
+	err = apperrors.EndRollout(tx, spec.GetService(), spec.GetCanaryVariant(), spec.GetStableVariant(), comparison.Selected(spec))
+	if err != nil {
 		return err
 	}
 	return m.startBake(tx, r, end.Forced)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
@@ -33,8 +34,9 @@ func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durabilit
 	l.expireBakeRollback(tx.Now())
 	bake, bakeErr := m.followBake(tx, l)
 	releases, releasesErr := m.releases(tx, l, bake.GetEvidence())
+	printed, printedErr := apperrors.Load(tx, l.service)
 	outcomes, err := calls.LoadOutcomes(tx, l.service)
-	if err := cmp.Or(bakeErr, releasesErr, err); err != nil {
+	if err := cmp.Or(bakeErr, releasesErr, printedErr, err); err != nil {
 		return nil, err
 	}
 	next, wall := suspicions{&statev1.Suspicions{Watch: &donav1.RouteWatch{}}}, m.WallClock()
@@ -50,8 +52,9 @@ func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durabilit
 				return rolledBack, err
 			}
 		}
+		newErrors := r.newErrors(printed, tx.Now())
 		if r.phase == inBake {
-			noteUnproven(l.Bake, bake.Evidence, findings, tx.Now())
+			noteUnproven(l.Bake, bake.Evidence, findings, len(newErrors) > 0, tx.Now())
 			next.coverUntried(r, stored.WorkedRoutes)
 			// Only the direct predecessor may get writes, so it stays beside an older fallback.
 			if l.Bake.Unproven != "" && r.writes != "" && awaitsWrites(bake.Evidence, findings) {
@@ -59,6 +62,7 @@ func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durabilit
 			}
 		}
 		next.warn(l.service, r, findings, tx.Now())
+		next.warnAboutErrors(l.service, r, newErrors, tx.Now())
 		next.test(r, findings, wall)
 	}
 	if alarm := l.BakeRollback.GetAlarm(); alarm != "" {
@@ -88,8 +92,15 @@ func (h history) endTests(keepWarnings bool) {
 	h.Suspicions = next
 }
 
-// Warnings returns the routes that look worse, for the status of a rollout whose variant they name.
+// Warnings returns what looks worse or cannot be compared, for the status of a rollout.
 func (m *Manager) Warnings(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
+	suspected, suspectedErr := m.suspectedIn(tx, service, r)
+	uncompared, err := uncomparedErrors(tx, service, r)
+	return slices.Concat(suspected, uncompared), cmp.Or(suspectedErr, err)
+}
+
+// suspectedIn returns the service's warnings if they are about a rollout's variant.
+func (m *Manager) suspectedIn(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
 	if m.Records == nil {
 		return nil, nil
 	}
@@ -125,12 +136,24 @@ func describeWarning(service string, r release, f judge.Finding) string {
 	if f.IsPrivate() {
 		warning += "; the proxy's log has the path for this hash"
 	}
+	return warning + r.advice(service, f.Difference())
+}
+
+// advice is the end of a warning, with the commands that resolve it.
+func (r release) advice(service, difference string) string {
 	goBack := "dona rollout rollback " + service + " --to " + r.wayBack()
 	if r.phase == afterRollback {
 		goBack = "dona rollout lift " + service + " " + r.wayBack() // which rolls it out again
 	}
-	quoted := "'" + strings.ReplaceAll(f.Difference(), "'", `'\''`) + "'"
-	return fmt.Sprintf("%s; to go back, run: %s; to accept it, run: dona rollout accept %s --variant %s --difference %s", warning, goBack, service, r.Variant, quoted)
+	quoted := "'" + strings.ReplaceAll(difference, "'", `'\''`) + "'"
+	return fmt.Sprintf("; to go back, run: %s; to accept it, run: dona rollout accept %s --variant %s --difference %s", goBack, service, r.Variant, quoted)
+}
+
+// keep lets a release's earlier variants run until its deadline.
+func (s suspicions) keep(r release, now time.Time) {
+	if now.Before(r.deadline) {
+		s.Kept = rollouts.Union(s.Kept, r.Earlier)
+	}
 }
 
 // warn adds the warnings about a release, and keeps its earlier variants.
@@ -138,8 +161,8 @@ func (s suspicions) warn(service string, r release, findings []judge.Finding, no
 	for _, f := range findings[:min(len(findings), maxWarnings)] {
 		// Once a rejected variant has stopped, there is no way back to it. So any server error keeps it.
 		keeps := f.Level >= judge.Suspected || r.phase == afterRollback && f.Symptom == classify.Failure
-		if keeps && now.Before(r.deadline) {
-			s.Kept = rollouts.Union(s.Kept, r.Earlier)
+		if keeps {
+			s.keep(r, now)
 		}
 		if f.Level < judge.Suspected {
 			continue

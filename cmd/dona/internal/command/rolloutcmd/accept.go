@@ -36,6 +36,8 @@ they have exited.
 
 The symptoms are failure, not-found, client-error, denied, redirect-loop, redirect,
 empty, graphql-error and slow, and in a rehearsal also media-type, asset, cors and exception.
+With inspect, there are also exposed, shape, which can name one field as in
+'shape:GET /orders items[].price', and uncaught, with the ID from an error's warning.
 "dona rollout report" lists the routes. A route without a method matches every
 method, and one that ends in /** is a prefix.
 

@@ -1,0 +1,51 @@
+package variants
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dodona-project/dodona/host/internal/state/apperrors"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
+	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/uncaught"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// An uncaught error that is new in a version is a suspicion. It is never a proof, because healthy
+// versions print errors too, and nothing shows whether a user was harmed.
+
+// newErrors returns the errors to warn about.
+func (r release) newErrors(record apperrors.Record, now time.Time) []*statev1.StoredError {
+	if r.phase == afterRollback {
+		return nil
+	}
+	found := slices.DeleteFunc(record.New(r.Variant, r.Earlier, r.accepted), func(e *statev1.StoredError) bool {
+		return r.phase == inStandby && now.Sub(time.Unix(e.LatestUnix, 0)) > warningLifetime
+	})
+	return found[:min(len(found), maxWarnings)]
+}
+
+// warnAboutErrors adds a warning for each error, and keeps the release's earlier variants.
+func (s suspicions) warnAboutErrors(service string, r release, errors []*statev1.StoredError, now time.Time) {
+	for _, e := range errors {
+		warning := fmt.Sprintf("%s prints a new uncaught error: %s; count: %d, and none on %s",
+			r.Variant, uncaught.Describe(e.Error), e.Error.GetCount(), r.Earlier[0])
+		s.Warnings = append(s.Warnings, warning+r.advice(service, uncaught.Difference(e.Error)))
+		s.keep(r, now)
+	}
+}
+
+// uncomparedErrors returns a warning if the output of only one variant of a live rollout is read.
+func uncomparedErrors(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
+	if !rollouts.Live(r) || r.GetFirstWeightsVersion() == 0 || !comparison.Selected(r.GetSpec()) {
+		return nil, nil
+	}
+	record, err := apperrors.Load(tx, service)
+	unread := slices.DeleteFunc([]string{r.Spec.GetStableVariant(), r.Spec.GetCanaryVariant()}, record.IsRead)
+	if err != nil || len(unread) != 1 {
+		return nil, err
+	}
+	return []string{"uncaught errors are not compared, because " + unread[0] + " was not started with dona run --inspect"}, nil
+}
