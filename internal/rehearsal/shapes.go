@@ -83,7 +83,7 @@ func (r *run) noteFields(p *page, canary *fetch.View) {
 	if !mayList || p.Reference.Shape == nil || canary.Shape == nil {
 		return
 	}
-	changes, lost := r.changedFields(p, canary.Shape), shape.LostKeys(p.Reference.Shape, canary.Shape)
+	changes, lost := r.changedFields(p, canary.Shape), p.Reference.Outline.LostKeys(canary.Outline)
 	if p.Crawled {
 		p.stableShape = shape.Shape{} // there may be thousands
 	}

@@ -46,17 +46,6 @@ func Compare(before, after *Shape) (changes []Change) {
 	return changes[:min(len(changes), MaxChanges)]
 }
 
-// LostKeys counts the top-level keys that one response has and another lacks, even those that may be data.
-func LostKeys(before, after *Shape) (n int) {
-	for _, f := range before.fields {
-		isTopLevel := f.parent == 0 && f.key != itemKey
-		if isTopLevel && after.find(f.id).types == 0 && !after.find(0).overflows {
-			n++
-		}
-	}
-	return n
-}
-
 // lostAs describes what other responses have in place of one of the shape's fields, or returns "".
 func (s *Shape) lostAs(f field, other *Shape) string {
 	now := other.find(f.id)

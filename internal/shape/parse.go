@@ -20,6 +20,21 @@ type Outline struct {
 	HasItems           bool   // it is a list with items, or has one near the top
 	EmptyLists         bool
 	HasData, HasErrors bool // as in a GraphQL response
+
+	keys []uint32 // the hashes of at most maxFields top-level keys
+}
+
+// LostKeys counts the top-level keys that another document lacks, even those that may be data.
+func (o Outline) LostKeys(other Outline) (n int) {
+	if len(other.keys) == maxFields { // it may have any of them
+		return 0
+	}
+	for _, key := range o.keys {
+		if !slices.Contains(other.keys, key) {
+			n++
+		}
+	}
+	return n
 }
 
 // Parse returns the shape of a JSON document, or nil if it is invalid. Unless it is complete, it may
@@ -206,7 +221,7 @@ func (p *parser) object(at int, pos position) {
 			break
 		}
 		if pos.depth == 0 {
-			p.noteResult(key)
+			p.noteTopLevel(key)
 		}
 		if string(key) == "errors" || string(key) == "warnings" { // these are better empty
 			p.skip()
@@ -235,8 +250,11 @@ func (p *parser) object(at int, pos position) {
 	}
 }
 
-// noteResult is called before the value of a top-level key.
-func (p *parser) noteResult(key []byte) {
+// noteTopLevel is called before the value of a top-level key.
+func (p *parser) noteTopLevel(key []byte) {
+	if len(p.outline.keys) < maxFields {
+		p.outline.keys = append(p.outline.keys, hashKey(0, key))
+	}
 	switch t := typeOf(p.peek()); {
 	case string(key) == "data":
 		p.outline.HasData = t != nullType
@@ -269,13 +287,19 @@ func (p *parser) child(parent int, key []byte) int {
 	if parent == unrecorded {
 		return unrecorded
 	}
-	const prime = 16777619 // of FNV-1a
-	id := (p.fields[parent].id ^ '.') * prime
-	for _, c := range key {
-		id = (id ^ uint32(c)) * prime
-	}
+	id := hashKey(p.fields[parent].id, key)
 	if at, found := p.index[id]; found {
 		return at
 	}
 	return p.insert(field{id: id, parent: parent, key: string(key), isCommon: isCommon(key)})
+}
+
+// hashKey extends the hash of a path.
+func hashKey(path uint32, key []byte) uint32 {
+	const prime = 16777619 // of FNV-1a
+	hash := (path ^ '.') * prime
+	for _, c := range key {
+		hash = (hash ^ uint32(c)) * prime
+	}
+	return hash
 }
