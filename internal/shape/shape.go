@@ -151,6 +151,12 @@ func (s *Shape) HasErrors() bool { return s.withErrors > 0 }
 // Anybody is the client of a public response.
 const Anybody = ^uint32(0)
 
+// Client combines the hashes of a recipient's identity and network. Only clients that differ in both
+// are different people, because one person may move, or get another token.
+func Client(identity, network uint32) uint32 { return identity<<16 | uint32(uint16(network)) }
+
+func areDifferentPeople(a, b uint32) bool { return a>>16 != b>>16 && uint16(a) != uint16(b) }
+
 // Add includes one response, which may be nil. client identifies its recipient.
 func (s *Shape) Add(response *Shape, client uint32) {
 	if response == nil {
@@ -179,7 +185,7 @@ func (f *field) add(other field, client uint32) {
 	if other.valueTypes() != 0 {
 		f.responses++
 	}
-	isShared := client == Anybody || client != f.client || other.values > 1
+	isShared := client == Anybody || areDifferentPeople(client, f.client) || other.values > 1
 	f.isShared = f.isShared || isShared
 	f.isMap = f.isMap || other.isMap
 	f.overflows = f.overflows || other.overflows

@@ -1,6 +1,7 @@
 package dona
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
+	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
@@ -117,8 +119,18 @@ func (a *attempt) inspect(complete bool) (graphQLErrors bool, observed []*donav1
 	if found == nil || in.graphQL && found.HasErrors() {
 		return false, nil
 	}
-	resp := inspect.Response{Shape: found, Bytes: len(prefix), Variant: a.pick.Endpoint.Variant, Client: a.hop.clientKey(a.req)}
+	resp := inspect.Response{Shape: found, Bytes: len(prefix), Variant: a.pick.Endpoint.Variant, Client: a.hop.recipient(a.req)}
 	return false, a.hop.service.shapes.Observe(in.request, resp, time.Now())
+}
+
+// recipient returns the shape.Client of a request.
+func (h *hop) recipient(req *http.Request) uint32 {
+	identity := keyedHash(hash.Offset, cmp.Or(req.Header.Get("Authorization"), req.Header.Get("X-Api-Key"), h.request.Unit))
+	if h.inbound == nil {
+		return shape.Client(identity, identity)
+	}
+	network := h.networkHash(hash.Offset, req)
+	return shape.Client(cmp.Or(identity, network), network)
 }
 
 // shapeOfHeaders returns nil if a response has no shape, or if that depends on its body.
