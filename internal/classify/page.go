@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
@@ -50,6 +51,19 @@ func Parameters(rawQuery string) (hash uint32) {
 	for parameter := range strings.SplitSeq(rawQuery[:min(len(rawQuery), maxQueryLen)], "&") {
 		if key, _, _ := strings.Cut(parameter, "="); !isNoise(strings.TrimLeft(key, "_")) {
 			hash += Hash(key)
+		}
+	}
+	return hash
+}
+
+// Numbers returns a hash of whether each number in a query is 0, 1 or greater. Query takes them all
+// for IDs, but a switch, and the first page of a list, have responses of their own.
+func Numbers(rawQuery string) (hash uint32) {
+	for parameter := range strings.SplitSeq(rawQuery[:min(len(rawQuery), maxQueryLen)], "&") {
+		key, value, _ := strings.Cut(parameter, "=")
+		number, err := strconv.ParseUint(value, 10, 32)
+		if err == nil && !isNoise(strings.TrimLeft(key, "_")) {
+			hash += Hash(key) * uint32(1+min(number, 2))
 		}
 	}
 	return hash

@@ -79,7 +79,8 @@ func (a *attempt) admitShape() (r inspect.Request) {
 	}
 	page := a.hop.page(req)
 	r = inspect.Request{
-		Route: classify.Hash(page.Route), Query: page.Query, Handler: page.Handler, Parameters: classify.Parameters(req.URL.RawQuery),
+		Route: classify.Hash(page.Route), Handler: page.Handler,
+		Query: page.Query + classify.Numbers(req.URL.RawQuery), Parameters: classify.Parameters(req.URL.RawQuery),
 		Credentials: hasCredentials(req), IsWrite: !reqkind.IsRead(req),
 	}
 	switch site := siteOf(&a.out); {

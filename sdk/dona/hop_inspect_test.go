@@ -74,6 +74,26 @@ func TestReportsHaveNoValueOrPrivateKey(t *testing.T) {
 	}
 }
 
+func TestLaterPagesAreComparedApartFromTheFirst(t *testing.T) {
+	for _, queries := range [][2]string{{"page=1", "page=2"}, {"_page=1", "_page=3"}, {"limit=20&offset=0", "limit=20&offset=20"}} {
+		synctest.Test(t, func(t *testing.T) {
+			first, later := queries[0], queries[1]
+			full, empty := serveJSON("", []byte(`{"items":[1]}`)), serveJSON("", []byte(`{"items":[]}`))
+			s := newSampledSite(t, inspectedCanary(0), false, full, func(w http.ResponseWriter, r *http.Request) {
+				map[string]http.HandlerFunc{first: full, later: empty}[r.URL.RawQuery](w, r)
+			})
+			client := s.client("192.0.2.1:1")
+			fields := s.changedFields(func(int) *donav1.CallSample {
+				client.get("/orders?" + first)
+				return client.get("/orders?" + later)
+			})
+			if strings.Join(fields, " ") != "items[]" {
+				t.Errorf("%s: the changed fields are %q", later, fields)
+			}
+		})
+	}
+}
+
 func gzipped(t *testing.T, text string) []byte {
 	var compressed bytes.Buffer
 	w := gzip.NewWriter(&compressed)
