@@ -8,7 +8,11 @@ import (
 	"testing"
 )
 
-var releaseCount = flag.Uint64("releases", 0, "run this many generated releases, from -seed, and print their rates")
+var (
+	releaseCount   = flag.Uint64("releases", 0, "run this many generated releases, from -seed, and print their rates")
+	onlyHealthy    = flag.Bool("healthy", false, "skip the faulty ones among the generated releases")
+	withoutInspect = flag.Bool("no-inspect", false, "turn inspect off in the settings of a new site")
+)
 
 // A releaseGroup is a row of the results. A release can be in several.
 type releaseGroup struct {
@@ -100,8 +104,11 @@ func TestGeneratedReleases(t *testing.T) {
 	}
 	results := map[uint64]releaseResult{}
 	for seed := *firstSeed; seed < *firstSeed+*releaseCount; seed++ {
+		p := generateRelease(seed)
+		if *onlyHealthy && !p.healthy() {
+			continue
+		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			p := generateRelease(seed)
 			results[seed] = p.run(t)
 			t.Logf("seed=%d %s %s", seed, p, results[seed])
 		})

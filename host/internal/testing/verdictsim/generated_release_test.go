@@ -41,7 +41,7 @@ func (r releaseResult) String() string {
 func asNewSite(r *donav1.StartRolloutRequest) {
 	r.Auto = true
 	r.Explore = explore.Links
-	r.Inspect = new(true)
+	r.Inspect = new(!*withoutInspect)
 	r.BakeSeconds = new(uint32((24 * time.Hour).Seconds()))
 }
 
