@@ -39,7 +39,8 @@ func TestCountsOfTwoStreams(t *testing.T) {
 			t.Errorf("got %v", got)
 		}
 		write(t, stderr, "TypeError: a\n    at crash (/a.js:1:1)\n")
-		if c.Flush(); len(c.Counts().Errors) != 2 || len(empty.Errors) > 0 {
+		c.Flush()
+		if len(c.Counts().Errors) != 2 || len(empty.Errors) > 0 {
 			t.Errorf("got %v, and the first counts have become %v", c.Counts(), empty)
 		}
 	})
@@ -82,7 +83,8 @@ func TestSkippedOutputEndsATrace(t *testing.T) {
 		time.Sleep(readDelay)
 		synctest.Wait()
 		write(t, w, "\n    at other (/a.js:1:1)\n")
-		if settle(); len(c.Counts().Errors) > 0 {
+		settle()
+		if len(c.Counts().Errors) > 0 {
 			t.Errorf("parts of two traces became %v", c.Counts())
 		}
 	})

@@ -96,9 +96,8 @@ func (s *scanner) readPhysical(line string) {
 func (s *scanner) read(line string) {
 	s.gap++
 	s.heading.age++
-	isPart := s.readPython(line) || s.readPHP(line) || s.readGo(line) || s.readNamed(line)
 	switch {
-	case isPart:
+	case s.readPython(line), s.readPHP(line), s.readGo(line), s.readNamed(line):
 		s.gap = 0
 	case s.gap > maxGap:
 		s.finish()

@@ -72,6 +72,17 @@ func (s *shop) slowStart(t *testing.T) {
 	s.sh(t, "dona setup web --health /up; rm /etc/dona/web@"+s.stable(t)+".env")
 }
 
+// uncaughtError has a container print a trace, which must only raise a warning.
+func (s *shop) uncaughtError(t *testing.T) {
+	s.sh(t, "dona apply -f - <<<'"+quickRollouts+"'")
+	s.build(t, "noisy", `printf 'TypeError: planted\n    at total (/app/cart.js:7:3)\n' >trace; sed -i '2a cat trace >&2' serve`)
+	s.release(t, "noisy", s.command(""))
+	name := s.stable(t)
+	s.await(t, name+" prints a new uncaught error: TypeError at cart.js:7 in total; count: 1,", "dona", "status", "web")
+	s.await(t, "TypeError: planted", "journalctl", "-u", "web@"+name)
+	s.sh(t, "dona rollout accept web --difference uncaught --variant "+name)
+}
+
 func (s *shop) workflow(t *testing.T) {
 	worker := pageBlocks(t, "reference/ship.md", "Workers and jobs", "sh")[0]
 	s.sh(t, guide(t, "Run a queue worker")[0]+strings.Replace(worker, "--network", "--cap-drop AUDIT_WRITE --network", 1))

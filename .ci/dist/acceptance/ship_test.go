@@ -61,7 +61,7 @@ func TestShipImage(t *testing.T) {
 	s := &shop{isImage: true, source: "--image " + shopImage}
 	s.test(t, []shopStage{
 		{"bad images", (*shop).badImages}, {"lifetime", (*shop).containerLifetime}, {"slow start", (*shop).slowStart},
-		{"workflow and worker", (*shop).workflow}, {"own command", (*shop).ownCommand},
+		{"uncaught error", (*shop).uncaughtError}, {"workflow and worker", (*shop).workflow}, {"own command", (*shop).ownCommand},
 	})
 }
 
