@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -63,18 +64,21 @@ func TestJobs(t *testing.T) {
 	fmt.Println("job Bake", django.name)
 	fmt.Println("job Decision", django.name)
 	fmt.Println("job TwoTabs", nextjs.name)
+	for _, app := range apis {
+		fmt.Println("job Shapes", app.name)
+	}
 	for _, app := range applications {
 		fmt.Println("job Releases", app.name)
 		fmt.Println("job Explore", app.name)
 	}
 }
 
-// TestInstall downloads everything that TestReleases requires.
+// TestInstall downloads everything that the jobs require.
 func TestInstall(t *testing.T) {
 	requireTarget(t)
 	systest.Programs(t)
 	install(t, puppeteer)
-	for _, app := range applications {
+	for _, app := range slices.Concat(applications, apis) {
 		t.Run(app.name, func(t *testing.T) {
 			install(t, app.old)
 			install(t, app.new)

@@ -36,7 +36,7 @@ var faults = []fault{
 func TestDecision(t *testing.T) {
 	requireTarget(t)
 	requireOnlyLoopback(t)
-	cluster, received := startHostWithWebhook(t)
+	cluster, received := startHostWithWebhook(t, "")
 	var running sync.WaitGroup
 	defer running.Wait()
 	starting := make(chan struct{}, maxStarting)

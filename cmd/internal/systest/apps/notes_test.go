@@ -87,11 +87,11 @@ func (i *inbox) matching(parts ...string) []string {
 	})
 }
 
-func startHostWithWebhook(t *testing.T) (*systest.Cluster, *inbox) {
+func startHostWithWebhook(t *testing.T, pluginSettings string) (*systest.Cluster, *inbox) {
 	received := &inbox{}
 	system := systest.New(t, systest.Programs(t))
 	receivers := fmt.Sprintf(`receivers: [{name: team, url: "http://%s", signing_key: %s}]`, systest.Serve(t, received.receive), strings.Repeat("test", 11))
-	settings := fmt.Sprintf("%s\nnotifications: {file: %q}", hostSettings(t, ""), system.Write("notifications.yaml", receivers))
+	settings := fmt.Sprintf("%s\nnotifications: {file: %q}", hostSettings(t, pluginSettings), system.Write("notifications.yaml", receivers))
 	return system.StartClusterOn(nil, settings, "host"), received
 }
 
