@@ -12,6 +12,12 @@ const (
 	minResponses = 3
 	// refutations is how often a refutation is reported, because a report can be lost.
 	refutations = 8
+
+	// After learningResponses, a version's responses are read less often while there is no change: each
+	// pauseResponses of them add a second to the pause, up to maxPauseSeconds.
+	learningResponses = 16
+	pauseResponses    = 8
+	maxPauseSeconds   = 60
 )
 
 // A group has the responses to requests that are alike.
@@ -51,9 +57,21 @@ func (g *group) isRegular() bool {
 	return g != nil && slices.ContainsFunc(g.versions, func(v *version) bool { return v.shape.Responses() >= minResponses })
 }
 
+// hasChanges accepts a nil group.
+func (g *group) hasChanges() bool { return g != nil && len(g.reported) > 0 }
+
 func (g *group) forget(variant string) {
 	g.versions = slices.DeleteFunc(g.versions, func(v *version) bool { return v.name == variant })
 	g.reported = nil
+}
+
+// pauses reports whether JSON is known too well to read another response yet. Other kinds are cheap,
+// and their shares matter.
+func (v *version) pauses(second int64) bool {
+	known, elapsed := v.shape.Responses(), second-v.second
+	pause := int64(min(known/pauseResponses, maxPauseSeconds))
+	isLearned := known >= learningResponses && v.shape.Kind() == shape.JSON
+	return isLearned && elapsed >= 0 && elapsed < pause
 }
 
 func (v *version) admit(second int64) bool {

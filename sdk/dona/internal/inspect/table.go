@@ -31,6 +31,11 @@ type Request struct {
 	Credentials, IsWrite  bool
 }
 
+func (r Request) withAnyValues() Request {
+	r.Query = 0
+	return r
+}
+
 // Table has the shapes of one service's responses. It is safe for concurrent use, and its zero value is empty.
 type Table struct {
 	mu      sync.Mutex
@@ -79,8 +84,14 @@ func (t *Table) Admit(r Request, variant string, now time.Time) bool {
 	if t.responses >= maxResponses || t.bytes >= maxBytes {
 		return false
 	}
-	if v := t.groups[r].find(variant); v != nil && !v.admit(t.second) {
-		return false
+	if v := t.groups[r].find(variant); v != nil {
+		hasChanges := t.groups[r].hasChanges() || t.groups[r.withAnyValues()].hasChanges()
+		if !hasChanges && v.pauses(t.second) {
+			return false
+		}
+		if !v.admit(t.second) {
+			return false
+		}
 	}
 	t.responses++
 	return true
@@ -109,9 +120,7 @@ func (t *Table) Observe(r Request, resp Response, now time.Time) (observed []*do
 		t.add(Request{Route: r.Route, Caller: shape.OwnPage, Parameters: anyParameters}, resp, now)
 	}
 	// The values in a query may select a handler, or may differ in every request. So there is a group for both.
-	anyValues := r
-	anyValues.Query = 0
-	for _, key := range slices.Compact([]Request{anyValues, r}) {
+	for _, key := range slices.Compact([]Request{r.withAnyValues(), r}) {
 		g := t.add(key, resp, now)
 		observed = append(observed, g.observe(t.release, resp, belongsToPages)...)
 	}
