@@ -85,6 +85,7 @@ var jobs = append([]job{
 	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
 	{"compare", "dona compare without a browser vs. curl, for pages of 20 KB from nginx", only(compareJob), false},
 	{"rehearsal", "dona proxy with and without remembering pages, 1 KiB responses", only(rehearsalJob), false},
+	{"inspect", "dona proxy with and without inspect during a rollout, 1 KiB of JSON", only(inspectJob), false},
 	{"idle", "three sites without visitors, after a release of each", idleJob, false},
 	{"verdict", "the verdicts of each gate on uneven traffic", verdictJob, false},
 	{"rollout", "simulated rollouts with declared routes", rolloutJob, false},

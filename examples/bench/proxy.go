@@ -99,6 +99,9 @@ func (s *proxySetup) startRollout(client *dona.Client) (err error) {
 	if s.generated {
 		directives = "default_type text/html; add_header " + originHeader + " $server_port;"
 	}
+	if s.api {
+		directives = apiDirectives()
+	}
 	// break skips the fixed response.
 	directives += s.ifPage("root page; types { text/css css; text/javascript js; application/json json; } break;")
 	s.origins, err = s.startOrigins(client, s.service, directives)
@@ -109,6 +112,7 @@ func (s *proxySetup) startRollout(client *dona.Client) (err error) {
 		_, err := donav1.NewControlPlaneClient(s.conn).StartRollout(context.Background(), &donav1.StartRolloutRequest{
 			Service: s.service, StableVariant: "v1", CanaryVariant: "v2", Steps: []uint32{50, 100}, StepSeconds: 3600,
 			MaxErrorPercent: comparison.NoErrorLimit, Analysis: []*donav1.AnalysisQuery{comparison.Query()}, Rehearse: &s.generated,
+			Inspect: &s.inspect,
 		})
 		return err
 	})

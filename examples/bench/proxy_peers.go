@@ -24,9 +24,11 @@ type proxySetup struct {
 	cert      string // path of the listener's certificate, whose key is at cert+".key"; empty = plaintext
 	generated bool   // dona proxy and the rollout have the settings of dona setup
 	page      bool   // the origins serve the files of writePage, and the proxies compress
+	api       bool   // the origins serve JSON
+	inspect   bool   // the rollout has that setting
 }
 
-var earlierDona = flag.String("dona", "", "proxy: compare with this dona program, such as an earlier release, instead of the other proxies")
+var earlierDona = flag.String("dona", "", "proxy, inspect: compare with this dona program, such as an earlier release, instead of the other proxies")
 
 func (s proxySetup) contenders() []*contender {
 	ours := &contender{name: "dona proxy", start: func(address string) (int, func(), error) { return s.dona("dona", s.dir+"/dona", address) }}
