@@ -76,7 +76,8 @@ func (site shapedSite) call(s *simulation, limit time.Duration, condition func()
 		if x.path == "/orders" {
 			x.method = http.MethodPost
 		}
-		if _, variant := s.send(choose(s.random, s.proxies...), x); x.method == http.MethodPost {
+		_, variant := s.send(choose(s.random, s.proxies...), x)
+		if x.method == http.MethodPost {
 			orders[variant]++
 		}
 	}
