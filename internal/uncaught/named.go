@@ -12,6 +12,8 @@ var (
 	errorName = regexp.MustCompile(`(?:^|[\s"\[(<{])` +
 		`((?:\w+\.)*(?:[A-Z][\w$]*)?(?:Error|Exception|Throwable)|[A-Z]\w*(?:::[A-Z]\w*)+)` +
 		`(?::\s|:$| \[| \(| - |$)`)
+	// rubyLogged matches the end of an exception that Ruby's Logger prints.
+	rubyLogged = regexp.MustCompile(` \(([A-Z]\w*Error|[A-Z]\w*(?:::[A-Z]\w*)+)\)$`)
 	// notAnError matches what Node.js prints before the frames of a warning or of console.trace.
 	notAnError = regexp.MustCompile(`\w*Warning: |(?:^|\s)Trace(?::|$)`)
 
@@ -32,24 +34,41 @@ func (s *scanner) readNamed(line string) bool {
 	}
 	if strings.Contains(line, ":in ") && !strings.Contains(line, "↳") { // Rails marks the caller of a query with that arrow
 		if m := rubyFrame.FindStringSubmatch(line); m != nil {
-			if m[4] != "" {
-				s.heading = heading{language: named, errorType: m[4]}
-			}
-			return s.addFrame(named, newRubyFrame(m[1], m[2], m[3]))
+			return s.addRubyFrame(newRubyFrame(m[1], m[2], m[3]), m[4])
 		}
 	}
 	s.readHeading(line)
 	return false
 }
 
+// addRubyFrame also takes the type that Ruby prints on the line of an uncaught error's first frame.
+func (s *scanner) addRubyFrame(f frame, errorType string) bool {
+	if errorType != "" {
+		s.heading = heading{language: named, errorType: errorType}
+	}
+	if !s.addFrame(named, f) {
+		return false
+	}
+	if place := s.trace.place; place.file == f.file && place.line == f.line { // a built-in method has its caller's line
+		s.trace.place = f
+	}
+	return true
+}
+
 func (s *scanner) readHeading(line string) {
 	if !containsAny(line, "Error", "Exception", "Throwable", "::", "Warning: ", "Trace") {
 		return
 	}
-	if m := errorName.FindStringSubmatch(line); m != nil {
-		isChained := containsAny(line, "Caused by: ", "Suppressed: ", "[cause]: ")
-		s.heading = heading{language: named, errorType: m[1], isChained: isChained}
-	} else if notAnError.MatchString(line) {
+	m := errorName.FindStringSubmatch(line)
+	if m == nil {
+		m = rubyLogged.FindStringSubmatch(line)
+	}
+	switch {
+	case m != nil && containsAny(line, "Suppressed: ", "[cause]: "): // these say less than the first type
+		s.heading = heading{language: named, isChained: true}
+	case m != nil:
+		s.heading = heading{language: named, errorType: m[1], isChained: strings.Contains(line, "Caused by: ")}
+	case notAnError.MatchString(line):
 		s.heading = heading{}
 		s.finish()
 	}
@@ -94,13 +113,19 @@ func newNodeFrame(path, line, column, function string) frame {
 	return f
 }
 
+// javaLibraries are prefixes of packages, because a frame does not show where its class comes from.
+// Most open source libraries are below org and io.
+var javaLibraries = []string{
+	"org.", "io.", "javax.", "jakarta.", "reactor.", "oracle.", "redis.", "okhttp3.", "software.amazon.", "com.amazonaws.",
+	"com.fasterxml.", "com.google.", "com.microsoft.", "com.mongodb.", "com.mysql.", "com.zaxxer.",
+}
+
 func newJavaFrame(file, line, method string) frame {
 	o := ofApplication
 	switch {
 	case hasAnyPrefix(method, "java.", "jdk.", "sun.", "com.sun.", "kotlin.", "scala."):
 		o = ofRuntime
-	case hasAnyPrefix(method, "javax.", "jakarta.", "org.springframework.", "org.apache.", "org.eclipse.", "org.hibernate.",
-		"org.postgresql.", "com.mysql.", "com.zaxxer.", "com.fasterxml.", "com.google.", "io.netty.", "reactor."):
+	case hasAnyPrefix(method, javaLibraries...):
 		o = ofLibrary
 	}
 	class, _ := strings.CutSuffix(method, "."+unqualified(method))

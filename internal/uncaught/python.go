@@ -15,7 +15,8 @@ type pythonState struct {
 }
 
 var (
-	pythonFrame = regexp.MustCompile(`^  File "(.+?)", line (\d+)(?:, in (\S+))?`)
+	// Loguru marks one frame with ">".
+	pythonFrame = regexp.MustCompile(`^[ >] File "(.+?)", line (\d+)(?:, in (\S+))?`)
 	// pythonType does not match the level of a log line that another thread prints, such as INFO.
 	pythonType    = regexp.MustCompile(`^((?:[\w<>]+\.)*_?[A-Z]\w*[a-z]\w*|\w+\.(?:\w*error|timeout))(?:: |"|:?$)`)
 	pythonRuntime = regexp.MustCompile(`^<|/lib(64)?/python3[\d.]*/`)
@@ -23,7 +24,7 @@ var (
 
 func (s *scanner) readPython(line string) bool {
 	state := &s.python
-	switch at := strings.Index(line, `  File "`); {
+	switch at := strings.Index(line, ` File "`) - 1; {
 	case strings.Contains(line, "Traceback (most recent call last):"):
 		s.begin(python, state.isChained)
 		s.trace.errorType = ""

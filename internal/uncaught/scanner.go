@@ -2,6 +2,7 @@ package uncaught
 
 import (
 	"bytes"
+	"cmp"
 	"regexp"
 	"strings"
 
@@ -62,6 +63,7 @@ func (s *scanner) skip() { *s = scanner{found: s.found, skips: true} }
 
 // idle counts the latest trace, unless its type is still to come.
 func (s *scanner) idle() {
+	s.heading = heading{}
 	if s.language != python || !s.python.inFrames {
 		s.finish()
 	}
@@ -111,6 +113,7 @@ func (s *scanner) begin(l language, isChained bool) {
 		s.finish()
 	}
 	s.language, s.trace.isFirst = l, true
+	s.heading = heading{}
 }
 
 func (s *scanner) finish() {
@@ -129,7 +132,7 @@ func (s *scanner) finish() {
 // A heading is the latest line that names an error. It counts only if a frame follows.
 type heading struct {
 	language  language
-	errorType string
+	errorType string // empty = that of the chain so far
 	isChained bool
 	age       int // in lines
 }
@@ -138,7 +141,7 @@ type heading struct {
 func (s *scanner) addFrame(l language, f frame) bool {
 	if h := s.heading; h.language == l && h.age <= maxGap {
 		s.begin(l, h.isChained)
-		s.trace.setType(h.errorType)
+		s.trace.setType(cmp.Or(h.errorType, s.trace.errorType))
 	}
 	s.heading = heading{}
 	if s.language != l {

@@ -94,6 +94,13 @@ org.postgresql.util.PSQLException: ERROR: planted
 	at org.postgresql.jdbc.PgStatement.execute(PgStatement.java:490) ~[postgresql-42.7.1.jar:42.7.1]
 	at java.base/java.lang.reflect.Method.invoke(Method.java:568) ~[na:na]
 	at com.example.Cart.lambda$save$0(Cart.java:31) ~[shop-1.2.jar:na]`, "org.postgresql.util.PSQLException at Cart.java:31 in Cart.lambda$save$0"},
+	"a Java library": {"org.h2.jdbc.JdbcSQLSyntaxErrorException: planted\n\tat org.h2.message.DbException.get(DbException.java:502)\n\tat App.query(App.java:3)",
+		"org.h2.jdbc.JdbcSQLSyntaxErrorException at App.java:3 in App.query"},
+	"Loguru": {"Traceback (most recent call last):\n\n> File \"/app/a.py\", line 4, in f\n    g(key)\n      └ 'planted'\n\nKeyError: planted", "KeyError at a.py:4 in f"},
+	"Ruby's Logger": {"E, [2026-03-01T10:00:00 #9] ERROR -- : planted (IndexError)\na.rb:2:in `fetch'\na.rb:2:in `ship'\na.rb:3:in `<main>'",
+		"IndexError at a.rb:2 in ship"},
+	"a cause in Node.js": {"TypeError: fetch failed\n    at async load (/a.js:3:1) {\n  [cause]: Error: planted\n      at TCP.connect (node:net:1611:16)\n}",
+		"TypeError at a.js:3 in load"},
 	"net/http": {`2026/03/01 10:00:00 http: panic serving 127.0.0.1:5000: PlantedError: planted
 goroutine 6 [running]:
 net/http.(*conn).serve.func1()
@@ -130,6 +137,18 @@ func TestFrameworks(t *testing.T) {
 		if found := scan(c.output + "\n" + c.output); want != "" && len(found) != 2 {
 			t.Errorf("%s twice: got %v", name, found)
 		}
+	}
+}
+
+func TestOldHeadingStartsNoTrace(t *testing.T) {
+	const heading, frames = "OldError: a\n", "a.rb:2:in `ship'\n"
+	if found := scan(heading + frameworkOutput["Django"].output + "\n" + frames); len(found) != 1 {
+		t.Errorf("after another trace: got %v", found)
+	}
+	s := scanner{found: func(e *donav1.UncaughtError) { t.Errorf("after a pause: got %v", e) }}
+	for _, part := range []string{heading, frames} {
+		s.write([]byte(part))
+		s.idle()
 	}
 }
 

@@ -18,7 +18,12 @@ func openChannel(destination io.Writer) (r, w *os.File, err error) {
 			return r, w, nil
 		}
 	}
-	return os.Pipe()
+	if r, w, err = os.Pipe(); err == nil {
+		// The command may become another user, and then open /dev/stderr. The pipe has no name, so only
+		// a process that may inspect this one or the command can reach it.
+		_ = w.Chmod(0o666)
+	}
+	return r, w, err
 }
 
 func openTerminalLike(terminal int) (r, w *os.File, err error) {
@@ -37,6 +42,10 @@ func openTerminalLike(terminal int) (r, w *os.File, err error) {
 	if err != nil {
 		_ = r.Close()
 		return nil, nil, err
+	}
+	var original unix.Stat_t
+	if unix.Fstat(terminal, &original) == nil {
+		_ = w.Chown(int(original.Uid), int(original.Gid)) // only root can, and only its command can become that user
 	}
 	if size, err := unix.IoctlGetWinsize(terminal, unix.TIOCGWINSZ); err == nil {
 		_ = unix.IoctlSetWinsize(master, unix.TIOCSWINSZ, size) // a program can do without it

@@ -60,6 +60,15 @@ func TestFailingDestinationDoesNotStopTheCommand(t *testing.T) {
 	}
 }
 
+// A server such as PHP-FPM opens its log by that name, possibly as another user.
+func TestAnyUserCanReopenTheOutput(t *testing.T) {
+	var output bytes.Buffer
+	runInspected(t, "stat -L -c %a /dev/stderr", nil, &output, &output)
+	if output.String() != "666\n" {
+		t.Errorf("the mode is %s", &output)
+	}
+}
+
 func TestTerminalStaysATerminal(t *testing.T) {
 	screen, terminal, err := openTerminalLike(-1)
 	systest.Must(t, err)
