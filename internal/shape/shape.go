@@ -53,7 +53,7 @@ type field struct {
 	responses      int // that had such a value
 
 	client    uint32 // the first that received it
-	isShared  bool   // another client did too, or it is in several records of one response
+	isShared  bool   // another client did too
 	isCommon  bool   // the key consists of common words
 	isMap     bool   // its keys may be data
 	overflows bool   // it has children that were not recorded
@@ -185,7 +185,7 @@ func (f *field) add(other field, client uint32) {
 	if other.valueTypes() != 0 {
 		f.responses++
 	}
-	isShared := client == Anybody || areDifferentPeople(client, f.client) || other.values > 1
+	isShared := client == Anybody || areDifferentPeople(client, f.client)
 	f.isShared = f.isShared || isShared
 	f.isMap = f.isMap || other.isMap
 	f.overflows = f.overflows || other.overflows

@@ -87,7 +87,7 @@ func TestPrivateKeysAreNotNamed(t *testing.T) {
 	}{
 		{`{"name":"a","quokka":1}`, 1, false},
 		{`{"name":"a","quokka":1}`, Anybody, true},
-		{`[{"quokka":1},{"quokka":1}]`, 1, true},
+		{`[{"quokka":1},{"quokka":1}]`, 1, false},
 		{`{"quokka":1}`, Anybody, false},
 		{`{"users":{"quokka":{"age":1},"admin":{"age":1}}}`, Anybody, false},
 		{`{"balance":{"quokka":1}}`, Anybody, false},

@@ -132,7 +132,7 @@ func TestChangedShapeIsRolledBack(t *testing.T) {
 		"sticky callers": {shapedSite{callers: 4, identify: withTokenAndCookies, orders: toString, history: time.Minute}, retyped},
 		"no history":     {shapedSite{callers: 3, identify: withToken, orders: replaces(`"id":7`, `"key":7`)}, `data\.id is missing on v2`},
 		"installer":      {shapedSite{callers: 4, identify: fromOwnPage, orders: onCanary(showsPage), history: time.Minute}, `is HTML on v2; it is JSON on v1`},
-		"form":           {shapedSite{callers: 4, orders: savesForm(0.1, 1), history: 3 * time.Minute}, `is HTML on v2; it is a redirect on v1`},
+		"form":           {shapedSite{callers: 4, orders: savesForm(0, 1), history: 3 * time.Minute}, `is HTML on v2; it is a redirect on v1`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.run(t, func(t *testing.T, s *simulation) {
@@ -142,6 +142,23 @@ func TestChangedShapeIsRolledBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Users' mistakes on the old version can prevent a proof, but not the warning.
+func TestRejectedFormIsReportedDespiteMistakes(t *testing.T) {
+	site := shapedSite{callers: 4, orders: savesForm(0.1, 1), history: 3 * time.Minute}
+	site.run(t, func(t *testing.T, s *simulation) {
+		site.decide(s)
+		time.Sleep(2 * time.Second)
+		status := s.detail().Status
+		reported := strings.Join(status.Warnings, "\n")
+		if status.State == rolledBack {
+			reported = status.Reason
+		}
+		if !strings.Contains(reported, "is HTML on v2; it is a redirect on v1") {
+			t.Errorf("%s with the warnings %q: %s", status.State, status.Warnings, status.Reason)
+		}
+	})
 }
 
 func TestHealthyShapesArePromoted(t *testing.T) {
