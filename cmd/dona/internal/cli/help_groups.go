@@ -71,7 +71,7 @@ var flagGroups = map[string][]helpGroup{
 		{"More machines", "advertise invite join"},
 	},
 	"dona compare": {
-		{"Pages", "file service path exclude pages ignore-robots accept"},
+		{"Pages", "file service path exclude pages ignore-robots inspect accept"},
 		{"Access", "site old-header new-header"},
 		{"Browser", "explore browser no-sandbox"},
 		{"Reports", "report markdown"},
