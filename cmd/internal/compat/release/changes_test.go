@@ -39,6 +39,7 @@ var knownBreaks = map[string][]string{
 		"Check proxies at a vendor that blocks an account for too many connections",
 		"Give `dona run` or `dona register` less time to stop than `--drain-timeout`",
 	},
+	"0.6.0": {"Rely on a bake to roll back a broken write"},
 }
 
 var (
