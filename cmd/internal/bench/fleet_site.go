@@ -104,7 +104,7 @@ func (s *site) spawn(name string, command ...string) (*spawn.Child, error) {
 
 // buildFleetHost builds dona-host once for all sites and returns its path.
 var buildFleetHost = sync.OnceValues(func() (string, error) {
-	dir, err := filepath.Abs("../../.cache/bench")
+	dir, err := filepath.Abs(repositoryRoot + "/.cache/bench")
 	if err != nil {
 		return "", err
 	}

@@ -20,7 +20,7 @@ const clockTicks = 100 // per second, in /proc
 
 // build compiles programs of the repository into dir. args are go build's flags and packages.
 func build(dir string, args ...string) error {
-	if out, err := exec.Command("go", append([]string{"build", "-C", "../..", "-o", dir + "/"}, args...)...).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", append([]string{"build", "-C", repositoryRoot, "-o", dir + "/"}, args...)...).CombinedOutput(); err != nil {
 		return fmt.Errorf("go build %s: %w\n%s", strings.Join(args, " "), err, out)
 	}
 	return nil

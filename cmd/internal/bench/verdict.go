@@ -20,7 +20,7 @@ var (
 
 // verdictJob runs the simulation, which is a test because it uses virtual time.
 func verdictJob() ([]row, string, error) {
-	root, err := filepath.Abs("../..")
+	root, err := filepath.Abs(repositoryRoot)
 	if err != nil {
 		return nil, "", err
 	}

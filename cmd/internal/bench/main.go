@@ -20,6 +20,9 @@ import (
 	"github.com/dodona-project/dodona/plugins"
 )
 
+// repositoryRoot is relative to this directory, in which the benchmarks run.
+const repositoryRoot = "../../.."
+
 // row is one line of the table.
 type row struct {
 	work  string

@@ -1,4 +1,4 @@
-module github.com/dodona-project/dodona/examples/bench
+module github.com/dodona-project/dodona/cmd/internal/bench
 
 go 1.26.0
 
@@ -69,4 +69,4 @@ require (
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260928230214-8a89bd6388cc // indirect
 )
 
-replace github.com/dodona-project/dodona => ../..
+replace github.com/dodona-project/dodona => ../../..
