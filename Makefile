@@ -20,7 +20,7 @@ export PATH := $(PATH):/usr/sbin:$(USER_CACHE)/tools/bin:$(USER_CACHE)/debian/bi
 export GOLANGCI_LINT_CACHE := $(or $(LINT_CACHE),$(CURDIR)/$(CACHE)/golangci-lint)
 
 SERVERS    := redis-server redis-sentinel prometheus
-TEST_TOOLS := $(SERVERS) caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip java jq microsocks nginx node npm openssl php promtool python3 ruby squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
+TEST_TOOLS := $(SERVERS) actionlint caddy check_http pebble protoc python3-django python3-grpcio chromium curl danted git gunicorn influxd ip java jq microsocks nginx node npm openssl php promtool python3 ruby squid systemd-socket-activate tinyproxy uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
 COMPAT_TOOLS := chromium curl helm ip openssl pebble prometheus redis-server unshare
 DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
@@ -126,19 +126,15 @@ race: tools ## run the quick and the long tests with the race detector; requires
 race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; accepts PKGS; requires a C compiler
 	@GORACE=atexit_sleep_ms=10 .ci/test $@ -tags faults -race -short -timeout 20m $(TESTFLAGS) $(or $(PKGS),$(RACE_PKGS))
 
-# .ci/run takes the packages of its suites from these lists, in this order.
-.PHONY: list-long list-race
+# .ci/run takes the packages of its suites from this list, in this order.
+.PHONY: list-long
 list-long:
 	@$(GO) list -e -tags faults $(ALL_PKGS)
-list-race:
-	@$(GO) list -e -tags faults $(RACE_PKGS)
 
-# .ci/run fills the build cache for make compat and TARGETS while the long tests wait.
+# .ci/run fills the build cache for make compat while the long tests wait.
 .PHONY: precompile
 precompile:
 	.ci/compat build
-	$(if $(filter test-kubernetes,$(TARGETS)),$(GO) -C cmd/dona-kube list -export -test -deps ./... >/dev/null)
-	$(if $(filter test-dist test-setup,$(TARGETS)),$(GO) -C .ci/dist list -export -test -deps ./... >/dev/null)
 
 .PHONY: faults
 faults: test-long ## alias for test-long
@@ -147,6 +143,10 @@ faults: test-long ## alias for test-long
 soak: ## run the whole system under random faults; accepts SEED, RUNS, PARALLEL and COMMIT
 	@.ci/install redis-server redis-sentinel
 	@.ci/soak '$(COMMIT)' -seed $(or $(SEED),0) -runs $(or $(RUNS),1) -parallel $(or $(PARALLEL),4)
+
+.PHONY: soak-ci
+soak-ci: ## run the soak test with fixed seeds that have every kind of action
+	@$(MAKE) --no-print-directory soak SEED=cover
 
 .PHONY: api-check
 api-check: ## check the exported Go API against the newest release; accepts RELEASES=all
@@ -158,8 +158,12 @@ compat: api-check ## open every release's stored data, and test with the newest 
 	@.ci/compat
 	@.ci/compat released-tests -short
 
+.PHONY: compat-all
+compat-all: ## like compat, but with the programs of every release
+	@$(MAKE) --no-print-directory compat RELEASES=all
+
 .PHONY: compat-full
-compat-full: tools ## like compat with RELEASES=all, but also run the last release's system tests
+compat-full: tools ## like compat-all, but also run the last release's system tests
 	@.ci/install $(COMPAT_TOOLS) || true
 	@RELEASES=all .ci/compat api
 	@RELEASES=all .ci/compat
@@ -196,7 +200,7 @@ test-guides: dist-quick ## follow the website and Kubernetes guides with real si
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 # It also downloads the Go modules then, because a download can time out in its low-priority steps.
-TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
+TARGET_TOOLS = $(if $(filter compat compat-all,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
   $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS))
 
 .PHONY: tools
@@ -217,12 +221,12 @@ bench: ## run the benchmarks and update docs/contributing/benchmarks.md; JOB=NAM
 ifneq ($(JOB),verdict)
 	@.ci/install redis-server $(if $(filter fleet%,$(JOB)),etcd,caddy h2load haproxy nginx npm traefik wrk)
 endif
-	cd examples/bench && $(GO) run . -job '$(JOB)' -write ../../docs/contributing/benchmarks.md $(ARGS)
+	cd cmd/internal/bench && $(GO) run . -job '$(JOB)' -write ../../../docs/contributing/benchmarks.md $(ARGS)
 
 .PHONY: bench-gateway
 bench-gateway: ## benchmark the gateway against HAProxy, Squid and net/http
 	@.ci/install haproxy squid
-	cd examples/bench && $(GO) run . -job gateway -write ../../docs/contributing/benchmarks.md
+	cd cmd/internal/bench && $(GO) run . -job gateway -write ../../../docs/contributing/benchmarks.md
 
 .PHONY: bench-kubernetes
 bench-kubernetes: ## benchmark dona-kube with 500 and 5,000 pods
@@ -250,7 +254,7 @@ lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linte
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*')
-	$(GO) -C examples/bench vet ./...
+	$(GO) -C cmd/internal/bench vet ./...
 	$(GO) -C .ci/tools test ./conditions
 	lint=$$(.ci/linter); for module in . cmd/dona-kube .ci/dist; do \
 	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \

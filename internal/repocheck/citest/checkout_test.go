@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package citest tests that .ci/run selects the right suites, and that no test is in none.
+// Package citest tests that .ci/run runs the right checks, and that every test belongs to one of them.
 package citest
 
 import (
@@ -45,40 +45,27 @@ func output(t *testing.T, dir, program string, args ...string) string {
 type suite struct {
 	name, target string
 	paths        []string
-	inputs       []string // the paths after a +
 }
 
-// table returns the rows of .ci/suites, including that of *.
+// table returns the rows of .ci/suites.
 func table(t *testing.T) (suites []suite) {
 	for line := range strings.Lines(read(t, root+"/.ci/suites")) {
 		fields := strings.Fields(line)
 		switch {
 		case len(fields) == 0 || line[0] == '#':
 		case line[0] == ' ':
-			suites[len(suites)-1].add(fields)
+			last := &suites[len(suites)-1]
+			last.paths = append(last.paths, fields...)
 		default:
-			suites = append(suites, suite{name: fields[0], target: fields[1]})
-			suites[len(suites)-1].add(fields[2:])
+			suites = append(suites, suite{name: fields[0], target: fields[1], paths: fields[2:]})
 		}
 	}
 	return suites
 }
 
-func (s *suite) add(paths []string) {
-	for _, path := range paths {
-		if input, ok := strings.CutPrefix(path, "+"); ok {
-			s.inputs = append(s.inputs, input)
-		} else {
-			s.paths = append(s.paths, path)
-		}
-	}
-}
-
 func suiteNames(t *testing.T) (names []string) {
 	for _, s := range table(t) {
-		if s.name != "*" {
-			names = append(names, s.name)
-		}
+		names = append(names, s.name)
 	}
 	return names
 }
@@ -100,16 +87,17 @@ func newCheckout(t *testing.T) *checkout {
 	for _, s := range table(t) {
 		for _, path := range s.paths {
 			if isDir(t, path) {
-				path += "/p.go"
+				c.write(path+"/p_test.go", "")
+			} else {
+				c.write(path, "func "+testIn(path)+"(t *testing.T) {}\n")
 			}
-			c.write(path, "original\n")
 		}
 	}
-	for _, name := range []string{"run", "selection.sh", "suites", "suites.awk", "packages.awk", "remaining"} {
+	c.write(sharedPackage+"/p_test.go", "func TestUnlisted(t *testing.T) {}\n")
+	for _, name := range []string{"run", "suites.sh", "suites", "suites.awk", "packages.awk", "remaining"} {
 		c.write(".ci/"+name, read(t, root+"/.ci/"+name))
 	}
 	c.write(".ci/race-independent", "#!/bin/sh\nprintf '%s\\n' \"$@\" | grep -v /sdk/worker\n")
-	c.write("Makefile", read(t, root+"/Makefile"))
 	c.write("go.mod", "module example.com/m\n")
 	c.write(".gitignore", "/.cache/\n")
 	c.git("init", "-q")
@@ -117,12 +105,11 @@ func newCheckout(t *testing.T) *checkout {
 	return c
 }
 
-// passedCheckout returns a checkout in which every suite has passed.
-func passedCheckout(t *testing.T) *checkout {
-	c := newCheckout(t)
-	c.run(0)
-	return c
-}
+// sharedPackage has test files of several suites.
+const sharedPackage = "cmd/internal/systest/cli"
+
+// testIn names the test that a checkout has in a file that the table lists.
+func testIn(file string) string { return "Test_" + strings.TrimSuffix(filepath.Base(file), ".go") }
 
 func isDir(t *testing.T, path string) bool {
 	info, err := os.Stat(filepath.Join(root, path))
@@ -170,8 +157,8 @@ func (c *checkout) run(code int, args ...string) result {
 	return result{string(out), strings.Split(read(c.T, calls), "\n")}
 }
 
-// suites returns the first group of each line that matches.
-func (r result) suites(pattern string) (names []string) {
+// matches returns the first group of each line that matches.
+func (r result) matches(pattern string) (names []string) {
 	for _, match := range regexp.MustCompile("(?m)^"+pattern).FindAllStringSubmatch(r.output, -1) {
 		if !slices.Contains(names, match[1]) {
 			names = append(names, match[1])
@@ -180,7 +167,20 @@ func (r result) suites(pattern string) (names []string) {
 	return names
 }
 
-func (r result) selectedAs(reason string) []string { return r.suites(`selected +(\S+) +` + reason) }
+// targets returns the make targets that ran.
+func (r result) targets() []string {
+	return slices.DeleteFunc(slices.Clone(r.calls), func(call string) bool { return call == "" || strings.Contains(call, " ") })
+}
+
+// after returns the rest of each call that starts with prefix.
+func (r result) after(prefix string) (rest []string) {
+	for _, call := range r.calls {
+		if text, found := strings.CutPrefix(call, prefix); found {
+			rest = append(rest, text)
+		}
+	}
+	return rest
+}
 
 func (r result) count(call string) (n int) {
 	for _, c := range r.calls {

@@ -5,6 +5,7 @@ package citest
 import (
 	"go/build"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -14,11 +15,16 @@ import (
 
 func TestTableNamesRealPathsAndTargets(t *testing.T) {
 	makefile := read(t, root+"/Makefile")
+	owners := map[string]string{}
 	for _, s := range table(t) {
 		if s.target != "-" && !strings.Contains(makefile, "\n"+s.target+":") {
 			t.Errorf("suite %s: make has no target %s", s.name, s.target)
 		}
-		for _, name := range slices.Concat(s.paths, s.inputs) {
+		for _, name := range s.paths {
+			if other, listed := owners[name]; listed {
+				t.Errorf("%s belongs to the suites %s and %s", name, other, s.name)
+			}
+			owners[name] = s.name
 			if _, err := os.Stat(filepath.Join(root, name)); err != nil || path.Clean(name) != name {
 				t.Errorf("suite %s: %s does not exist, or is not a clean path", s.name, name)
 			}
@@ -27,36 +33,59 @@ func TestTableNamesRealPathsAndTargets(t *testing.T) {
 }
 
 // otherTests are the tests that a make target of their own runs, by directory and build tag.
-var otherTests = []struct{ dirs, tag string }{
-	{"cmd/internal/compat/...", "compat"}, // make compat
-	{"cmd/dona-kube/...", ""},             // make test-kubernetes
-	{".ci/dist", ""},                      // make test-dist
-	{".ci/dist/acceptance", "systemd"},    // make test-dist and make test-setup
-	{".ci/tools/conditions", ""},          // make lint
+var otherTests = []struct{ dirs, tag, target string }{
+	{"cmd/internal/compat/...", "compat", "compat"},
+	{"cmd/dona-kube/...", "", "test-kubernetes"},
+	{".ci/dist", "", "test-dist"},
+	{".ci/dist/acceptance", "", "test-dist"},
+	{".ci/dist/acceptance", "systemd", "test-setup"},
+	{".ci/tools/conditions", "", "lint"},
 }
 
 // A test in a new module, or behind a new build tag, would otherwise never run.
-func TestCIRunsEveryTestFile(t *testing.T) {
+func TestEveryTestFileBelongsToTheFixedRunOrASuite(t *testing.T) {
 	if _, err := os.Stat(root + "/.git"); err != nil {
 		t.Skip("not a git checkout")
 	}
-	listed := strings.Fields(output(t, root, "make", "-s", "--no-print-directory", "list-long"))
+	suites := suiteNames(t)
+	inSuite := map[string]bool{}
+	for line := range strings.Lines(output(t, root, "bash", ".ci/run", "--files")) {
+		suite, file, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		inSuite[file] = slices.Contains(suites, suite)
+	}
+	targets := slices.Clone(fixedTargets)
+	for _, s := range table(t) {
+		targets = append(targets, s.target)
+	}
 	files := output(t, root, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go", ":!*/testdata/*")
 	for file := range strings.FieldsSeq(files) {
 		if _, err := os.Stat(filepath.Join(root, file)); err != nil {
 			continue // deleted, but not committed yet
 		}
 		dir := path.Dir(file)
-		runs := slices.Contains(listed, path.Join("github.com/dodona-project/dodona", dir)) && builds(t, file, "faults")
+		runs := inSuite[file] && builds(t, file, "faults")
 		for _, other := range otherTests {
 			parent, recursive := strings.CutSuffix(other.dirs, "/...")
-			if dir == parent || recursive && strings.HasPrefix(dir, parent+"/") {
+			covered := dir == parent || recursive && strings.HasPrefix(dir, parent+"/")
+			if covered && slices.Contains(targets, other.target) {
 				runs = runs || builds(t, file, other.tag)
 			}
 		}
 		if !runs {
 			t.Errorf("no step of .ci/run runs %s", file)
 		}
+	}
+}
+
+func TestTheWorkflowIsValid(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	if _, err := exec.LookPath("actionlint"); err != nil {
+		t.Skip("missing tool: actionlint")
+	}
+	if out, err := exec.Command("actionlint", root+"/.github/workflows/ci.yml").CombinedOutput(); err != nil {
+		t.Errorf("%v:\n%s", err, out)
 	}
 }
 

@@ -3,203 +3,190 @@
 package citest
 
 import (
-	"path/filepath"
+	"path"
 	"slices"
 	"strings"
 	"testing"
 )
 
+// These patterns match the summary of a run.
 const (
-	noRecord = "never ran"
-	failure  = `=== FAILED suite (\w+)`
-	leftOut  = `left out +(\S+)`
+	failedStep  = `=== FAILED after \d+ s: make (\S+)`
+	failedSuite = `=== FAILED suite (\w+)`
+	passedSuite = `=== passed suite (\w+)`
 )
 
-func TestEverythingRunsOnceWithoutARecordAndWithAll(t *testing.T) {
+// fixedTargets are the make targets of .ci/run without arguments.
+var fixedTargets = []string{
+	"tools", "proto-check", "ui-check", "api-check", "lint", "precompile", "race-quick", "test", "list-long", "test-long", "compat",
+}
+
+func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {
 	c := newCheckout(t)
-	for _, r := range []result{c.run(0), c.run(0, "--all")} {
-		c.expect("passed", r.suites(`=== passed suite (\w+)`), suiteNames(t)...)
-		c.expect("left out", r.suites(leftOut))
-		want := map[string]int{
-			"test": 1, "lint": 1, "cross": 1, "compat": 1, "api-check": 1, "proto-check": 1, "ui-check": 1, "dist-quick": 1,
-			"compat with all":                   1,
-			"race-quick example.com/m/host/api": 1, "test example.com/m/host/api": 0,
-			"race-quick example.com/m/sdk/worker": 1, "test example.com/m/sdk/worker": 1, // it depends on the detector
-			"race-quick example.com/m/builtin": 0, "test example.com/m/builtin": 1,
-		}
-		for _, s := range table(t) {
-			if s.target != "-" {
-				want[s.target] = 1
-			}
-			for _, path := range s.paths {
-				if isDir(t, path) {
-					want["test-long "+filepath.Join("example.com/m", path)] = 1
-				}
-			}
-		}
-		for call, n := range want {
-			if r.count(call) != n {
-				t.Errorf("%s ran %d times, want %d", call, r.count(call), n)
-			}
-		}
-	}
-	files, err := filepath.Glob(c.cache + "/dodona/ci/times/*")
-	must(t, err)
-	for _, row := range []string{"\nlint\t-\tpassed\t", "\ntest-long\thost/api\tpass\t1.5\n"} {
-		if times := read(t, files[0]); !strings.Contains(times, row) {
-			t.Errorf("the times lack %q:\n%s", row, times)
-		}
-	}
-}
-
-func TestUnchangedSuitesTakeTurns(t *testing.T) {
-	c := passedCheckout(t)
-	rotating := slices.DeleteFunc(suiteNames(t), func(name string) bool { return name == "releases" || name == "upgrades" })
-	var turns []string
-	for range rotating {
-		r := c.run(0)
-		turn := r.selectedAs("waited longest")
-		turns = append(turns, turn...)
-		c.expect("passed", r.suites(`=== passed suite (\w+)`), append(turn, "releases")...)
-		_, r.output, _ = strings.Cut(r.output, "The slowest packages")
-		c.expect("left out in the summary, or run", append(r.suites(leftOut), turn...), append(rotating, "upgrades")...)
-		for _, call := range []string{"test", "lint", "compat", "compat with the newest", "test-long example.com/m"} {
-			if r.count(call) != 1 {
-				t.Errorf("%s ran %d times", call, r.count(call))
-			}
-		}
-		for suite, call := range map[string]string{"soak": "soak", "website": "test-setup", "redis": "test-long example.com/m/host/store/redis"} {
-			if ran := r.count(call) > 0; ran != slices.Contains(turn, suite) {
-				t.Errorf("in the turn of %s, %s ran %d times", turn, call, r.count(call))
-			}
-		}
-	}
-	c.expect("turns", turns, rotating...)
-}
-
-func TestAChangeSelectsTheSuitesOfItsPath(t *testing.T) {
-	c := passedCheckout(t)
-	owners := map[string][]string{}
-	for _, s := range table(t) {
-		for _, path := range s.paths {
-			owners[path] = append(owners[path], s.name)
-		}
-	}
-	for path, want := range owners {
-		if slices.Contains(want, "*") {
-			want = suiteNames(t)
-		}
-		for _, s := range table(t) {
-			if slices.ContainsFunc(s.inputs, func(input string) bool { return strings.HasPrefix(path+"/", input+"/") }) {
-				want = append(want, s.name)
-			}
-		}
-		want = slices.DeleteFunc(want, func(name string) bool { return name == "releases" })
-		if isDir(t, path) {
-			path += "/p.go"
-		}
-		original := read(t, filepath.Join(c.dir, path))
-		c.write(path, original+"changed\n")
-		c.expect(path, c.run(0, "--list").selectedAs("changed"), want...)
-		c.write(path, original)
-	}
-}
-
-func TestOnlyContentCountsAsAChange(t *testing.T) {
-	c := passedCheckout(t)
-	changed := func(what string, want ...string) {
-		t.Helper()
-		r := c.run(0, "--list")
-		c.expect(what, r.selectedAs("changed"), want...)
-		c.expect(what, r.selectedAs(noRecord))
-	}
-	const untracked = "host/rollout/testdata/a ü.txt"
-	c.write(untracked, "new")
-	changed("untracked", "rollouts")
-	c.commit()
-	changed("committed", "rollouts")
-	c.remove(untracked)
-	changed("restored")
-	c.remove("host/pool/p.go")
-	changed("deleted", "pools")
-	c.write("host/pool/p.go", "original\n")
-	c.write(".cache/ignored", "new")
-	changed("rewritten or ignored")
-	c.write("host/poolside/p.go", "new")
-	changed("a name that starts like a listed one", "host")
-	c.remove("host/poolside/p.go")
-	c.commit()
-	clone := t.TempDir()
-	c.git("clone", "-q", ".", clone)
-	c.dir = clone
-	changed("another clone")
-	c.cache = t.TempDir()
-	c.expect("another machine", c.run(0, "--list").selectedAs(""), suiteNames(t)...)
-}
-
-func TestAFaultInEachSuiteFailsTheRun(t *testing.T) {
-	c := passedCheckout(t)
-	for _, s := range table(t) {
-		if s.name == "*" {
-			continue
-		}
-		fault, target := s.paths[0]+"/FAULT", s.target
-		if target == "-" {
-			target = "test-long"
-		}
-		c.write(fault, target)
-		if r := c.run(1); !slices.Contains(r.suites(failure), s.name) {
-			t.Fatalf("%s did not fail:\n%s", s.name, r.output)
-		}
-		c.remove(fault)
-	}
-}
-
-func TestAFailedSuiteRunsUntilItPasses(t *testing.T) {
-	c := passedCheckout(t)
-	c.write("host/pool/FAULT", "test-long")
-	c.write("cmd/dona-kube/FAULT", "test-kubernetes")
-	for range 2 {
-		c.expect("failed", c.run(1).suites(failure), "pools", "kubernetes")
-	}
-	// This restores the content that passed at first.
-	c.remove("host/pool/FAULT")
-	c.remove("cmd/dona-kube/FAULT")
-	c.expect("without a record", c.run(0).selectedAs(noRecord), "pools", "kubernetes")
-	c.expect("without a record after passing", c.run(0, "--list").selectedAs(noRecord))
-}
-
-func TestOnlyTheSuitesThatFailedRunAgain(t *testing.T) {
-	for name, tc := range map[string]struct {
-		dir, fault string
-		want       []string
-	}{
-		"long test":          {"host/pool", "test-long", []string{"pools"}},
-		"data race":          {"host/api", "race-quick", []string{"api"}},
-		"missing tool":       {"host/identity", "test-long tool", []string{"identity"}},
-		"killed":             {"sdk/worker", "test-long kill", []string{"egress"}}, // the last package
-		"two suites":         {"host/store", "test-long", []string{"stores", "redis"}},
-		"package of a suite": {"cmd/dona/internal/setup", "test-long", []string{"website"}},
-		"quick test":         {"builtin", "test", nil},
-		"linter":             {"builtin", "lint", nil},
-		"compatibility":      {"builtin", "compat", []string{"upgrades"}},
+	first := c.run(0)
+	c.expect("targets", first.targets(), fixedTargets...)
+	c.expect("long tests", first.after("test-long "), "example.com/m", "example.com/m/"+sharedPackage)
+	for call, want := range map[string]int{
+		"race-quick example.com/m/host/api":   1,
+		"test example.com/m/host/api":         0,
+		"race-quick example.com/m/sdk/worker": 1,
+		"test example.com/m/sdk/worker":       1, // its tests differ with the race detector
+		"race-quick example.com/m/builtin":    0,
+		"test example.com/m/builtin":          1,
+		"skip TestQuick":                      1,
+		"skip TestUnlisted":                   0,
+		"skip " + testIn("xds_test.go"):       1,
 	} {
-		t.Run(name, func(t *testing.T) {
+		if got := first.count(call); got != want {
+			t.Errorf("%s ran %d times, want %d", call, got, want)
+		}
+	}
+
+	c.write("host/pool/p_test.go", "changed")
+	c.expect("after a change", c.run(0).calls, first.calls...)
+}
+
+func TestEachFixedStepCanFailTheRun(t *testing.T) {
+	for _, target := range fixedTargets {
+		t.Run(target, func(t *testing.T) {
 			c := newCheckout(t)
-			c.write(tc.dir+"/FAULT", tc.fault)
-			c.expect("failed", c.run(1).suites(failure), tc.want...)
-			c.expect("without a record", c.run(0, "--list").selectedAs(noRecord), tc.want...)
+			if target == "race-quick" {
+				c.write("host/FAULT", target)
+			} else {
+				c.write("FAULT", target)
+			}
+			r := c.run(1)
+			if target != "list-long" {
+				c.expect("failed", r.matches(failedStep), target)
+			}
+			if r.count("compat") != 1 {
+				t.Errorf("the run did not continue:\n%s", r.output)
+			}
 		})
 	}
+}
+
+func TestANamedSuiteRunsOnlyItsOwnTests(t *testing.T) {
+	c := newCheckout(t)
+	everyTest := []string{"TestUnlisted"}
+	for _, s := range table(t) {
+		for _, name := range s.paths {
+			if !isDir(t, name) {
+				everyTest = append(everyTest, testIn(name))
+			}
+		}
+	}
+	for _, s := range table(t) {
+		var packages, own []string
+		if s.name == "releases" {
+			packages = []string{"example.com/m/" + sharedPackage}
+			own = []string{"TestUnlisted"}
+		}
+		for _, name := range s.paths {
+			if !isDir(t, name) {
+				own = append(own, testIn(name))
+				name = path.Dir(name)
+			}
+			packages = append(packages, path.Join("example.com/m", name))
+		}
+		slices.Sort(packages)
+		targets := []string{"tools", "list-long"}
+		if s.target != "-" {
+			targets = append(targets, s.target)
+		}
+
+		r := c.run(0, s.name)
+		c.expect("packages of "+s.name, r.after("test-long "), slices.Compact(packages)...)
+		if len(packages) > 0 {
+			targets = append(targets, "test-long")
+			c.expect("tests that "+s.name+" runs or skips", append(r.after("skip "), own...), everyTest...)
+		}
+		c.expect("targets of "+s.name, r.targets(), targets...)
+	}
+}
+
+func TestSeveralSuitesRunTogether(t *testing.T) {
+	r := newCheckout(t).run(0, "console", "api", "packages")
+	for call, want := range map[string]int{
+		"test-long": 1,
+		"test-dist": 1,
+		"test-long example.com/m/" + sharedPackage: 1,
+		"skip " + testIn("console_test.go"):        0,
+		"skip " + testIn("xds_test.go"):            0,
+		"skip TestUnlisted":                        1,
+	} {
+		if got := r.count(call); got != want {
+			t.Errorf("%s ran %d times, want %d", call, got, want)
+		}
+	}
+}
+
+func TestWrongArgumentsRunNothing(t *testing.T) {
+	c := newCheckout(t)
+	for _, args := range [][]string{{"pool"}, {"pools", "--all"}, {"--all", "pools"}, {"."}, {"--help"}} {
+		r := c.run(2, args...)
+		c.expect("targets", r.targets())
+		if !strings.Contains(r.output, "The suites are: releases rollouts") {
+			t.Errorf("%q: the error does not name the suites:\n%s", args, r.output)
+		}
+	}
+	c.expect("--list", strings.Fields(c.run(0, "--list").output), suiteNames(t)...)
 }
 
 func TestANewPackageIsTested(t *testing.T) {
-	for dir, suite := range map[string]string{"unlisted": "releases", "internal/unlisted": "releases", "sdk/worker/new/deep": "egress"} {
+	for dir, args := range map[string][]string{"unlisted": nil, "internal/unlisted": nil, "host/poolside": {"host"}, "sdk/worker/new/deep": {"egress"}} {
 		t.Run(dir, func(t *testing.T) {
-			c := passedCheckout(t)
-			c.write(dir+"/p.go", "new")
+			c := newCheckout(t)
+			c.write(dir+"/p_test.go", "")
 			c.write(dir+"/FAULT", "test-long")
-			c.expect("failed", c.run(1).suites(failure), suite)
+			c.expect("failed", c.run(1, args...).matches(failedStep), "test-long")
 		})
+	}
+}
+
+func TestAllRunsEverySuiteAndResumes(t *testing.T) {
+	c := newCheckout(t)
+	others := slices.DeleteFunc(suiteNames(t), func(name string) bool { return name == "releases" })
+
+	// An ignored file is not part of the content, like a full disk or a missing tool.
+	c.write(".gitignore", "/.cache/\nFAULT\n")
+	c.write("host/pool/FAULT", "test-long kill")
+	c.write("host/identity/FAULT", "test-long tool")
+	c.write("FAULT", "test-kubernetes")
+	broken := []string{"pools", "identity", "kubernetes"}
+	r := c.run(1, "--all")
+	c.expect("failed", r.matches(failedSuite), broken...)
+	c.expect("passed or failed", append(r.matches(passedSuite), broken...), others...)
+	for _, s := range table(t) {
+		if s.target != "-" && r.count(s.target) != 1 {
+			t.Errorf("%s ran %d times", s.target, r.count(s.target))
+		}
+	}
+	if r.count("lint") != 1 {
+		t.Errorf("the fixed run is missing:\n%s", r.output)
+	}
+
+	c.remove("host/pool/FAULT")
+	c.remove("host/identity/FAULT")
+	c.remove("FAULT")
+	r = c.run(0, "--all")
+	c.expect("resumed", r.matches(passedSuite), broken...)
+	if r.count("lint") != 0 {
+		t.Errorf("the fixed run was repeated:\n%s", r.output)
+	}
+	c.expect("when everything has passed", c.run(0, "--all").targets())
+	c.expect("without --all", c.run(0).targets(), fixedTargets...)
+
+	c.write("untracked ü.txt", "new")
+	c.expect("after a change", c.run(0, "--all").matches(passedSuite), others...)
+}
+
+func TestAllDoesNotRecordARunDuringWhichAFileChanged(t *testing.T) {
+	c := newCheckout(t)
+	c.write("EDIT-lint", "")
+	c.run(0, "--all")
+	c.write("EDIT-lint", "")
+	if r := c.run(0, "--all"); r.count("lint") != 1 {
+		t.Errorf("the fixed run was not repeated:\n%s", r.output)
 	}
 }
