@@ -53,11 +53,6 @@ type Options struct {
 	Suspect func(reason string)
 }
 
-// Evaluate is Run without a browser or a login.
-func Evaluate(ctx context.Context, transport http.RoundTripper, req *pluginv1.EvaluateRequest) *pluginv1.EvaluateReply {
-	return Run(ctx, Options{Transport: transport}, req).Reply
-}
-
 // Run runs a rehearsal. The reply's value is the number of pages that work on both variants. If no
 // page can be compared, it passes with the value 0, because a broken stable must not block its fix.
 func Run(ctx context.Context, o Options, req *pluginv1.EvaluateRequest) *report.Result {

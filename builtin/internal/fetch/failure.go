@@ -55,7 +55,7 @@ func tokenFailure(e *oauth2.RetrieveError) *Failure {
 	return f
 }
 
-// OK is Do for requests that must return status 200. peer names the server in errors.
+// OK sends a request that must return status 200. peer names the server in errors.
 func OK(req *http.Request, peer string) ([]byte, error) {
 	body, status, header, err := send(req)
 	if err != nil || status == http.StatusOK {

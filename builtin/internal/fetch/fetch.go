@@ -61,15 +61,9 @@ func Follow(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// Do sends a request and reads the answer, whatever its status. The error's text
-// begins with the reason, "unreachable" or "bad body"; what was read of a body
-// may come with it.
-func Do(req *http.Request) (body []byte, status int, err error) {
-	body, status, _, err = send(req)
-	return body, status, err
-}
-
-// send adds the credentials of the configured server that covers the URL, if any.
+// send sends a request and reads the response, whatever its status. It adds the credentials of
+// the configured server that covers the URL, if any. The error of a failed exchange begins with
+// "unreachable" or "bad body", and may come with a partial body.
 func send(req *http.Request) (body []byte, status int, header http.Header, err error) {
 	s, err := serverFor(req)
 	if err != nil {

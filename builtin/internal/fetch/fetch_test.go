@@ -78,7 +78,7 @@ func TestDo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		body, status, err := Do(req)
+		body, status, _, err := send(req)
 		cancel()
 		said := ""
 		if err != nil {

@@ -96,7 +96,7 @@ func serverFor(req *http.Request) (*server, error) {
 // Configured reports whether a request goes to a configured server.
 func Configured(req *http.Request) bool {
 	s, err := serverFor(req)
-	return s != nil || err != nil // Do reports the error
+	return s != nil || err != nil // OK reports the error
 }
 
 // redact removes the server's secrets from the response to the request that was sent.

@@ -41,7 +41,7 @@ const (
 // DialFunc connects to an endpoint.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// NewTransport returns a transport for Evaluate. It uses no proxy, and decodes gzip.
+// NewTransport returns a transport for rehearsal.Run. It uses no proxy, and decodes gzip.
 func NewTransport(dial DialFunc) *http.Transport {
 	return &http.Transport{
 		MaxResponseHeaderBytes: maxHeader,

@@ -62,7 +62,7 @@ func (a analyzer) Evaluate(ctx context.Context, provider string, req *pluginv1.E
 	case comparison.Provider:
 		reply, err = comparison.Evaluate(ctx, req)
 	case rehearsal.Provider:
-		reply = rehearsal.Evaluate(ctx, a.application, req)
+		reply = rehearsal.Run(ctx, rehearsal.Options{Transport: a.application}, req).Reply
 	case sequential.Name:
 		reply = sequential.Evaluate(sequential.Config{Limit: req.Query.Config.Fields["limit"].GetNumberValue()}, req)
 	default:
