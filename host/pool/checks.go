@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/check"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/health"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
@@ -277,7 +278,7 @@ func (p *Pool) Observe(tx store.Tx, o check.Sighting) (check.Effect, error) {
 		}
 	}
 	before := health.Proxy{State: proxy.State, Health: &statev1.ProxyHealth{}}
-	if err := loadSoft(tx, healthKey(proxy.Id), before.Health); err != nil {
+	if err := corruption.LoadOrEmpty(tx, healthKey(proxy.Id), before.Health); err != nil {
 		return check.Effect{}, err
 	}
 	level := cmp.Or(o.Task.Level, health.Basic)

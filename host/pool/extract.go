@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
@@ -282,7 +283,7 @@ func (x *extraction) searchUnadmitted(tx store.Tx, u *poolconfig.Upstream, until
 				continue
 			}
 			h := new(statev1.ProxyHealth)
-			if err = cmp.Or(err, loadSoft(tx, healthKey(s.Id), h)); err == nil && passedOwnChecks(u.Check, h) {
+			if err = cmp.Or(err, corruption.LoadOrEmpty(tx, healthKey(s.Id), h)); err == nil && passedOwnChecks(u.Check, h) {
 				err = x.give(tx, u, s, until, out)
 			}
 		}

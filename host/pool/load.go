@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -119,7 +120,7 @@ func proxyLoads(tx store.ReadTx) (map[string]proxyLoad, error) {
 			loads[counter.ProxyID] = l
 		}
 		var traffic statev1.WorkerTraffic
-		if err := loadSoft(tx, trafficKey(c.id), &traffic); err != nil {
+		if err := corruption.LoadOrEmpty(tx, trafficKey(c.id), &traffic); err != nil {
 			return nil, err
 		}
 		if tx.Now().Sub(time.UnixMilli(traffic.EndedMs)) > trafficTTL {

@@ -10,6 +10,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/health"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
@@ -57,7 +58,7 @@ func (p *Pool) applyOutcomes(tx store.Tx, have *published, worker string, outcom
 
 func (p *Pool) applyEvidence(tx store.Tx, a admission, proxy *statev1.ProxyState, worker string, e health.Evidence) error {
 	h := health.Proxy{State: proxy.State, Health: &statev1.ProxyHealth{}}
-	if err := loadSoft(tx, healthKey(proxy.Id), h.Health); err != nil {
+	if err := corruption.LoadOrEmpty(tx, healthKey(proxy.Id), h.Health); err != nil {
 		return err
 	}
 	now := tx.Now().UnixMilli()

@@ -14,6 +14,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
@@ -227,7 +228,7 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*
 	}
 	out := &controlplanev1.ProxyStatus{Proxy: message(s, u, version), State: s.State, OwnerWorkerId: s.Owner, EgressIp: s.EgressIp, LastError: s.LastError}
 	h := &statev1.ProxyHealth{CheckedMs: s.CheckedMs, LastError: s.LastError}
-	if err := loadSoft(tx, healthKey(s.Id), h); err != nil {
+	if err := corruption.LoadOrEmpty(tx, healthKey(s.Id), h); err != nil {
 		return nil, err
 	}
 	out.AuthFailed, out.SourceLine = h.AuthFailed, s.SourceLine

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -52,17 +52,6 @@ func credentialKey(secretRef string) string {
 	return credentialPrefix + hex.EncodeToString(sum[:])
 }
 
-// loadSoft is store.Load of what is rebuilt from what clients send again: a damaged
-// record reads as none.
-func loadSoft(tx store.ReadTx, key string, msg proto.Message) error {
-	_, err := store.Load(tx, key, msg)
-	if errors.Is(err, store.ErrDamaged) {
-		proto.Reset(msg)
-		return nil
-	}
-	return err
-}
-
 // crew is what there is of one worker.
 type crew struct {
 	id      string
@@ -90,10 +79,11 @@ func loadCrew(tx store.ReadTx, id string) (*crew, error) {
 		return nil, err
 	}
 	c.known = version != 0
-	if err := loadSoft(tx, issuedKey(id), c.sent); err != nil {
+	// These two records are rebuilt as the worker continues to watch and report.
+	if err := corruption.LoadOrEmpty(tx, issuedKey(id), c.sent); err != nil {
 		return nil, err
 	}
-	if err := loadSoft(tx, runtimeKey(id), c.runtime); err != nil {
+	if err := corruption.LoadOrEmpty(tx, runtimeKey(id), c.runtime); err != nil {
 		return nil, err
 	}
 	_, err = store.Load(tx, drainsKey(id), c.drains)

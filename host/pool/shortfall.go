@@ -7,6 +7,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -22,7 +23,7 @@ func (x *extraction) takeMore(tx store.Tx) error {
 	}
 	key := shortfallKey(x.searched[0])
 	have := new(statev1.Shortfall)
-	if err := loadSoft(tx, key, have); err != nil {
+	if err := corruption.LoadOrEmpty(tx, key, have); err != nil {
 		return err
 	}
 	now := tx.Now()
@@ -54,7 +55,7 @@ func (x *extraction) releaseReservation(tx store.Tx) error {
 		return nil
 	}
 	key, have := shortfallKey(x.searched[0]), new(statev1.Shortfall)
-	err := loadSoft(tx, key, have)
+	err := corruption.LoadOrEmpty(tx, key, have)
 	i := slices.IndexFunc(have.Wants, x.matches)
 	if err != nil || i < 0 {
 		return err
@@ -85,7 +86,7 @@ type part struct {
 func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err error) {
 	for _, name := range names {
 		short := new(statev1.Shortfall)
-		if err := loadSoft(tx, shortfallKey(name), short); err != nil {
+		if err := corruption.LoadOrEmpty(tx, shortfallKey(name), short); err != nil {
 			return nil, err
 		}
 		for _, w := range short.Wants {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
@@ -174,7 +175,7 @@ func (p *Pool) routings(tx store.ReadTx, have *published, proxies []*controlplan
 			return !ok || !u.Enabled
 		})
 		state := new(statev1.PlanState)
-		if err := loadSoft(tx, planKey(r.Name), state); err != nil {
+		if err := corruption.LoadOrEmpty(tx, planKey(r.Name), state); err != nil {
 			return nil, err
 		}
 		m.Plan = planFor(r, state.Plan, m.Upstreams, proxies)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -371,7 +372,7 @@ func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch)
 			return err
 		}
 		have := new(statev1.WorkerOutcomes)
-		if err := loadSoft(tx, outcomesKey(b.WorkerId), have); err != nil {
+		if err := corruption.LoadOrEmpty(tx, outcomesKey(b.WorkerId), have); err != nil {
 			return err
 		}
 		replay, err = ownership.Outcomes(have, b.SessionId, b.Sequence, digest[:])

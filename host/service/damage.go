@@ -156,10 +156,3 @@ func (p *Plane) recount(tx store.ReadTx, service string, head *statev1.ServiceHe
 	head.EncodedBytes = uint64(bytes)
 	return nil
 }
-
-func ignoreDamage(err error) error {
-	if errors.Is(err, store.ErrDamaged) {
-		return nil
-	}
-	return err
-}

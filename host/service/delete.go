@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/internal/state/apperrors"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/flaghistory"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/internal/state/purge"
@@ -112,7 +113,7 @@ func (p *Plane) reclaimTombstone(tx store.Tx) (reclaimed bool, err error) {
 		return false, err
 	}
 	for _, e := range entries {
-		if reclaimed, err = p.collect(tx, e.Member); reclaimed || ignoreDamage(err) != nil {
+		if reclaimed, err = p.collect(tx, e.Member); reclaimed || corruption.Ignore(err) != nil {
 			return reclaimed, err
 		}
 		if err := tx.IndexDelete(tombstoneIndex, e.Member); err != nil {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -125,7 +126,7 @@ func (m *LastResortMonitor) readBatch(tx store.ReadTx, names []string) error {
 		return err
 	}
 	for _, name := range names {
-		if err := m.readService(tx, name); ignoreDamage(err) != nil { // snapshots report corrupt records
+		if err := m.readService(tx, name); corruption.Ignore(err) != nil { // snapshots report corrupt records
 			return err
 		}
 	}

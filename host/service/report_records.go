@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/reports"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -24,10 +25,10 @@ func (r reportRecords) Load(tx store.ReadTx, service string) (reports.Service, e
 	head := new(statev1.ServiceHead)
 	version, err := load(tx, headKey(service), head)
 	if version == 0 {
-		return reports.Service{}, ignoreDamage(err)
+		return reports.Service{}, corruption.Ignore(err)
 	}
 	policy, err := r.Policy(tx, service)
-	return reports.Service{Version: version, Head: head, Policy: policy}, ignoreDamage(err)
+	return reports.Service{Version: version, Head: head, Policy: policy}, corruption.Ignore(err)
 }
 
 func (r reportRecords) SharedWith(tx store.ReadTx, service, caller string) (bool, error) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -115,7 +116,7 @@ func (p *Plane) claimAddress(tx store.Tx, service string, old, e *donav1.Endpoin
 	if owner.Service != "" && owner.Service != service {
 		dropped, err := dropSilent(tx, owner.Service, sameAddress)
 		if dropped && err == nil {
-			err = ignoreDamage(p.touch(tx, owner.Service, change{urgent: true}))
+			err = corruption.Ignore(p.touch(tx, owner.Service, change{urgent: true}))
 		}
 		if err != nil {
 			return err

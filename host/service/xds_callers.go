@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -21,7 +22,7 @@ func (p *Plane) RecordXDSCallers(ctx context.Context, actors map[string][]string
 		if err := p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
 			_, err := tx.GetMany(keys...)
 			for i := 0; err == nil && i < len(services); i++ {
-				err = ignoreDamage(p.recordXDSCallers(tx, services[i], actors[services[i]]))
+				err = corruption.Ignore(p.recordXDSCallers(tx, services[i], actors[services[i]]))
 			}
 			return err
 		}); err != nil {

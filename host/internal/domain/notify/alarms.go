@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/backoff"
@@ -75,8 +76,8 @@ func (n *Notifier) watchAlarms(ctx context.Context) {
 }
 
 func (n *Notifier) syncAlarms(tx store.Tx, active alarms, resolve bool) error {
-	var record statev1.AnnouncedAlarms
-	if err := load(tx, alarmsKey, &record); err != nil || len(record.Alarms)+len(active) == 0 {
+	var record statev1.AnnouncedAlarms // if it is corrupt, at worst notifications are repeated
+	if err := corruption.LoadOrEmpty(tx, alarmsKey, &record); err != nil || len(record.Alarms)+len(active) == 0 {
 		return err
 	}
 	now, next, perSource := tx.Now().UnixMilli(), alarms{}, map[string]int{}

@@ -9,7 +9,6 @@ package notify
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -171,14 +170,4 @@ func (n *Notifier) link(e *event) string {
 	default:
 		return base + "#/services/" + e.Service + "/rollouts/" + e.Rollout.ID
 	}
-}
-
-// load reads a corrupt record as empty, which at worst repeats notifications.
-func load(tx store.ReadTx, key string, m proto.Message) error {
-	_, err := store.Load(tx, key, m)
-	if errors.Is(err, store.ErrDamaged) {
-		proto.Reset(m)
-		return nil
-	}
-	return err
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/backoff"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -57,11 +58,11 @@ func (s *sender) run(ctx context.Context, lease cluster.Lease) error {
 
 // step delivers at most one event and advances the cursor.
 func (s *sender) step(ctx context.Context, lease cluster.Lease) (idle bool, err error) {
-	var cursor statev1.NotificationCursor
+	var cursor statev1.NotificationCursor // if it is corrupt, at worst notifications are repeated
 	var entries []store.LogEntry
 	if err := s.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		cursor.Reset()
-		if err = cmp.Or(lease.Check(tx), load(tx, s.cursorKey(), &cursor)); err == nil {
+		if err = cmp.Or(lease.Check(tx), corruption.LoadOrEmpty(tx, s.cursorKey(), &cursor)); err == nil {
 			entries, err = tx.ReadLog(s.from.log(), cursor.Seq+1, readBatch)
 		}
 		return err

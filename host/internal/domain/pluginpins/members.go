@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/lock"
@@ -54,7 +55,7 @@ func (s *Service) saveReport(ctx context.Context, member string, report *donav1.
 	return s.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
 		entries, err := tx.Scan(reportIndex, 0, store.MaxScore, 0)
 		stored := new(donav1.PluginReport)
-		if err := cmp.Or(err, loadOrEmpty(tx, reportPrefix+member, stored)); err != nil {
+		if err := cmp.Or(err, corruption.LoadOrEmpty(tx, reportPrefix+member, stored)); err != nil {
 			return err
 		}
 		fresh := false
@@ -104,7 +105,7 @@ func (s *Service) members(tx store.ReadTx) ([]member, error) {
 		case !reported[name]:
 			m.silence = "it does not report its plugins; it may run an older version"
 		}
-		if err := loadOrEmpty(tx, reportPrefix+name, m.report); err != nil {
+		if err := corruption.LoadOrEmpty(tx, reportPrefix+name, m.report); err != nil {
 			return nil, err
 		}
 		all = append(all, m)

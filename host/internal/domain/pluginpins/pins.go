@@ -18,6 +18,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/pluginuse"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
@@ -75,24 +76,15 @@ func Load(tx store.ReadTx) (pins []*donav1.PluginPin, problems []string, err err
 // loadPin returns nil for a record that is missing or corrupt.
 func loadPin(tx store.ReadTx, name string) (*donav1.PluginPin, error) {
 	pin := new(donav1.PluginPin)
-	if err := loadOrEmpty(tx, pinKey(name), pin); err != nil || pin.Name != name || pin.Removed == (pin.Current != nil) {
+	if err := corruption.LoadOrEmpty(tx, pinKey(name), pin); err != nil || pin.Name != name || pin.Removed == (pin.Current != nil) {
 		return nil, err
 	}
 	return pin, nil
 }
 
-func loadOrEmpty(tx store.ReadTx, key string, into proto.Message) error {
-	_, err := store.Load(tx, key, into)
-	if errors.Is(err, store.ErrDamaged) {
-		proto.Reset(into)
-		return nil
-	}
-	return err
-}
-
 func loadTasks(tx store.ReadTx) ([]*donav1.PluginTask, error) {
 	var record statev1.PluginTasks
-	err := loadOrEmpty(tx, tasksKey, &record)
+	err := corruption.LoadOrEmpty(tx, tasksKey, &record)
 	return slices.DeleteFunc(record.Tasks, func(t *donav1.PluginTask) bool { return t.ExpiresMs < tx.Now().UnixMilli() }), err
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
+	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
@@ -144,17 +145,10 @@ func (t *reportTx) service(by Reporter, name string) (*reportedService, error) {
 	}
 	if !by.owns(name) {
 		if shared, err := t.o.Services.SharedWith(t.tx, name, by.Service); err != nil || !shared {
-			return nil, ignoreDamage(err)
+			return nil, corruption.Ignore(err)
 		}
 	}
 	return s, nil
-}
-
-func ignoreDamage(err error) error {
-	if errors.Is(err, store.ErrDamaged) {
-		return nil
-	}
-	return err
 }
 
 func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems, gap uint64) error {
@@ -163,7 +157,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 	seen := s.seen(r, items, kept)
 	r.result.seen = append(r.result.seen, seen)
 	if closed := items.problems.GetClosedEndpoints(); len(closed) > 0 && !seen.Ignored {
-		if err := t.o.Services.DropClosed(t.tx, items.service, closed); ignoreDamage(err) != nil {
+		if err := t.o.Services.DropClosed(t.tx, items.service, closed); corruption.Ignore(err) != nil {
 			return err
 		}
 	}
@@ -181,7 +175,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 	}
 	counted := r.by.Service == "" || s.countsCaller(r.by.Service)
 	if items.rehearsal != nil && counted && !seen.Ignored {
-		if err := t.countRehearsal(items.rehearsal); ignoreDamage(err) != nil {
+		if err := t.countRehearsal(items.rehearsal); corruption.Ignore(err) != nil {
 			return err
 		}
 	}
@@ -222,7 +216,7 @@ func ofKnownVariants(head *statev1.ServiceHead, calls []*donav1.CallOutcome) []*
 // audit records a report's decisions, exposures and gaps, as counts or as entries.
 func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap uint64) (recorded bool, err error) {
 	if !s.loaded {
-		if s.pending, err = t.o.Audit.Pending(t.tx, items.service, t.o.Host); ignoreDamage(err) != nil {
+		if s.pending, err = t.o.Audit.Pending(t.tx, items.service, t.o.Host); corruption.Ignore(err) != nil {
 			return false, err
 		}
 		s.loaded, s.perBatch = true, s.Policy.GetAuditPerBatch() && !t.storeFull
