@@ -137,3 +137,16 @@ func TestNodeScript(t *testing.T) {
 		}
 	}
 }
+
+func TestScriptKnowsThatThePromotionIsOver(t *testing.T) {
+	dir := commandDir(t)
+	h := startHostWith(t, plugins.Options{Catalog: dir})
+	await(t, h, plugins.KindAnalysis, "exec")
+	installScript(t, dir, `echo "${DONA_CHECK_AFTER_PROMOTION-unset}"`, external.Command{Name: "c"})
+	for after, want := range map[bool]string{false: "exit code 0: unset", true: "exit code 0: true"} {
+		req := &pluginv1.EvaluateRequest{Query: &donav1.AnalysisQuery{Name: "c", NoMaxValue: true, TimeoutMs: 60_000}, AfterPromotion: after}
+		if m, err := analysis.New(h).Evaluate(t.Context(), "exec", req); err != nil || m.Detail != want {
+			t.Errorf("got %q, %v; want %q", m.Detail, err, want)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
+	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 )
@@ -70,9 +71,10 @@ func (a *overPlugins) Evaluate(ctx context.Context, provider string, req *plugin
 	}, nil
 }
 
-// availability and preflighter are optional parts of an Analyzer and of a Facade.
+// availability, origin and preflighter are optional parts of an Analyzer and of a Facade.
 type (
 	availability interface{ Available(provider string) error }
+	origin       interface{ External(provider string) bool }
 	preflighter  interface {
 		Preflight(ctx context.Context, provider string, req *pluginv1.EvaluateRequest) error
 	}
@@ -88,6 +90,17 @@ func (a *overPlugins) Available(provider string) error {
 		return ErrUnknownProvider
 	}
 	return err
+}
+
+func (a *overPlugins) External(provider string) bool {
+	f, ok := a.facade.(origin)
+	return ok && f.External(provider)
+}
+
+// gateReplaced reports whether this host runs a user's plugin in place of dona-compare.
+func (c *Controller) gateReplaced() bool {
+	analyzer, ok := c.o.Analyzer.(origin)
+	return ok && analyzer.External(comparison.Provider)
 }
 
 // errBackend marks a failure in a preflight that may pass, and so does not prevent the start.

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
@@ -24,10 +25,16 @@ const (
 )
 
 // reconcileVariants watches promoted variants, retires those that are due, and starts
-// automatic rollouts. It adds to alarms, by service.
-func (c *Controller) reconcileVariants(ctx context.Context, services []string, alarms map[string][]string) {
+// automatic rollouts. It adds to alarms, and returns the watched argument of forget.
+func (c *Controller) reconcileVariants(ctx context.Context, services []string, alarms map[string][]string) map[string]string {
+	watched := map[string]string{}
 	for _, service := range services {
-		c.watchVariants(ctx, service, alarms)
+		if w, err := c.watchVariants(ctx, service, alarms); err != nil {
+			watched[service] = ""
+		} else if w.Running() {
+			watched[service] = w.RunID()
+			c.evaluateAfterPromotion(ctx, w)
+		}
 		var next *donav1.StartRolloutRequest
 		err := c.updateAsRequired(ctx, func(tx store.Tx, durability store.Durability) (err error) {
 			next, _, err = c.variants.Reconcile(tx, service, durability)
@@ -39,14 +46,18 @@ func (c *Controller) reconcileVariants(ctx context.Context, services []string, a
 			c.startInBackground(ctx, next)
 		}
 	}
+	return watched
 }
 
-// watchVariants adds the service's alarms.
-func (c *Controller) watchVariants(ctx context.Context, service string, alarms map[string][]string) {
+// watchVariants adds the service's alarms, and returns its checks after a promotion. It logs an error.
+func (c *Controller) watchVariants(ctx context.Context, service string, alarms map[string][]string) (w afterpromotion.Watch, _ error) {
 	var raised []string
 	var rolledBack *statev1.Rollout
 	err := c.updateAsRequired(replication.Optional(ctx), func(tx store.Tx, durability store.Durability) (err error) {
 		raised, rolledBack, err = c.variants.Watch(tx, service, durability)
+		if err == nil {
+			w, err = c.variants.PromotionWatch(tx, service)
+		}
 		return err
 	})
 	if err != nil {
@@ -57,6 +68,7 @@ func (c *Controller) watchVariants(ctx context.Context, service string, alarms m
 	if len(raised) > 0 {
 		alarms[service] = append(alarms[service], raised...)
 	}
+	return w, err
 }
 
 // withSymptoms returns the services whose canary has routes or errors to evaluate.

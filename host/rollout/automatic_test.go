@@ -102,7 +102,7 @@ func (r *releases) run(command string) {
 		}
 		return
 	}
-	if r.runFault(verb, arg) || r.runAccept(verb, arg) {
+	if r.runFault(verb, arg) || r.runAccept(verb, arg) || r.runAfterPromotion(verb, arg) {
 		return
 	}
 	switch verb {

@@ -32,7 +32,7 @@ func runKey(service string, query int) string {
 
 func loadRun(tx store.ReadTx, key evalKey) (*statev1.QueryRun, error) {
 	run := new(statev1.QueryRun)
-	if _, err := store.Load(tx, runKey(key.service, key.query), run); err != nil || run.RolloutId != key.rollout {
+	if _, err := store.Load(tx, key.storeKey(), run); err != nil || run.RolloutId != key.rollout {
 		return &statev1.QueryRun{RolloutId: key.rollout}, err
 	}
 	return run, nil
@@ -42,7 +42,7 @@ func loadRun(tx store.ReadTx, key evalKey) (*statev1.QueryRun, error) {
 func loadResults(tx store.ReadTx, service string, r *statev1.Rollout) ([]Result, error) {
 	results := make([]Result, len(r.GetSpec().GetAnalysis()))
 	for i := range results {
-		run, err := loadRun(tx, evalKey{service, r.GetId(), i})
+		run, err := loadRun(tx, evalKey{service: service, rollout: r.GetId(), query: i})
 		if err != nil {
 			return nil, err
 		}
@@ -113,7 +113,6 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 	if a, ok := c.o.Analyzer.(availability); ok {
 		unavailable = a.Available(q.Provider)
 	}
-	var r statev1.Rollout
 	var run *statev1.QueryRun
 	// Read separately from the claim, which would conflict with every tick and report.
 	err = c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
@@ -121,32 +120,10 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		if run, err = loadRun(tx, key); err != nil {
 			return err
 		}
-		if _, err := store.Load(tx, rollouts.Key(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
-			return err
-		}
-		s, err := stateOf(&r)
-		if q.once() {
-			s.timeUp = time.Time{} // it has no final measurement
-		}
-		if err != nil || !s.due(q, tx.Now()) || s.settled(q, resultOf(run, tx.Now())) || !c.mayClaim(run, s.timeUp, tx.Now()) {
-			return err
-		}
-		state := run.Result.GetState()
-		if kept := r.GetAnalysisState(); run.Result == nil && key.query < len(kept) {
-			state = kept[key.query] // from a host that does not share results
-		}
-		result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
-		result.final = q.once() || run.ClaimedMs < units.ToMS(s.timeUp)
-		if q.delay > 0 {
-			result.settles = s.StepStarted.Add(q.delay)
-		}
-		result.Took.State, result.overtime = state, !s.timeUp.IsZero()
-		if len(state) == 0 && run.Owner == c.o.HostID {
-			state = local
-		}
-		req, err = c.request(tx, key, &r, state)
-		if q.once() && c.variants.Fleet != nil && len(req.GetCanaryAddresses()) == 0 {
-			req = nil // a test that loops over no address would pass
+		if key.afterPromotion {
+			req, result, err = c.nextAfterPromotion(tx, key, run, local)
+		} else {
+			req, result, err = c.nextInStep(tx, key, q, run, local)
 		}
 		return err
 	})
@@ -161,7 +138,7 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 			return err
 		}
 		if next.Result == nil { // do not recreate the record of a rollout that just ended
-			if _, err := store.Load(tx, rollouts.Key(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
+			if current, err := c.isCurrent(tx, key); err != nil || !current {
 				return err
 			}
 		}
@@ -180,12 +157,65 @@ func (c *Controller) claim(ctx context.Context, key evalKey, q Query, local []by
 		default:
 			return nil
 		}
-		return store.Save(tx, runKey(key.service, key.query), next)
+		return store.Save(tx, key.storeKey(), next)
 	})
 	if !won {
 		req = nil
 	}
 	return req, result, err
+}
+
+// nextInStep returns the request of a live rollout's query and the start of its result. The request
+// is nil unless the query is due on this host.
+func (c *Controller) nextInStep(tx store.ReadTx, key evalKey, q Query, run *statev1.QueryRun, local []byte) (req *pluginv1.EvaluateRequest, result Result, err error) {
+	var r statev1.Rollout
+	if _, err := store.Load(tx, rollouts.Key(key.service), &r); err != nil || r.GetId() != key.rollout || !phaseOf(r.GetState()).Live() {
+		return nil, result, err
+	}
+	s, err := stateOf(&r)
+	if q.once() {
+		s.timeUp = time.Time{} // it has no final measurement
+	}
+	if err != nil || !s.due(q, tx.Now()) {
+		return nil, result, err
+	}
+	if s.settled(q, resultOf(run, tx.Now())) || !c.mayClaim(run, s.timeUp, tx.Now()) {
+		return nil, result, nil
+	}
+	state := run.Result.GetState()
+	if kept := r.GetAnalysisState(); run.Result == nil && key.query < len(kept) {
+		state = kept[key.query] // from a host that does not share results
+	}
+	result = Result{Rollout: r.GetId(), Step: int(r.GetStepIndex()), Began: tx.Now(), Wall: c.o.WallClock(), host: c.o.HostID}
+	result.final = q.once() || run.ClaimedMs < units.ToMS(s.timeUp)
+	if q.delay > 0 {
+		result.settles = s.StepStarted.Add(q.delay)
+	}
+	result.Took.State, result.overtime = state, !s.timeUp.IsZero()
+	req, err = c.request(tx, key, &r, c.stateFor(run, state, local))
+	if q.once() && c.variants.Fleet != nil && len(req.GetCanaryAddresses()) == 0 {
+		req = nil // a test that loops over no address would pass
+	}
+	return req, result, err
+}
+
+// stateFor returns a plugin's stored state, or else the one that this host could not store.
+func (c *Controller) stateFor(run *statev1.QueryRun, stored, local []byte) []byte {
+	if len(stored) == 0 && run.Owner == c.o.HostID {
+		return local
+	}
+	return stored
+}
+
+// isCurrent reports whether the rollout or watch that a query belongs to is still running.
+func (c *Controller) isCurrent(tx store.ReadTx, key evalKey) (bool, error) {
+	if key.afterPromotion {
+		w, err := c.variants.PromotionWatch(tx, key.service)
+		return w.RunID() == key.rollout, err
+	}
+	var r statev1.Rollout
+	_, err := store.Load(tx, rollouts.Key(key.service), &r)
+	return r.GetId() == key.rollout && phaseOf(r.GetState()).Live(), err
 }
 
 func (c *Controller) unavailable(provider string, cause error) string {
@@ -213,7 +243,7 @@ func (c *Controller) publish(ctx context.Context, key evalKey, q Query, result R
 		}
 		regular := max(wait, minRetry, q.interval-tickJitter-max(0, tx.Now().Sub(result.Began)))
 		run.Result, run.EarliestMs, run.DueMs = result.stored(run.Result), units.ToMS(tx.Now().Add(wait)), units.ToMS(tx.Now().Add(regular))
-		return store.Save(tx, runKey(key.service, key.query), run)
+		return store.Save(tx, key.storeKey(), run)
 	})
 	return wait, err
 }

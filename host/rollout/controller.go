@@ -220,14 +220,14 @@ func (c *Controller) round(ctx context.Context, only scope) {
 				alarms[e.Member] = []string{s.alarm()}
 			}
 			if slices.Contains(failing, e.Member) && !slices.Contains(pending, e.Member) {
-				c.watchVariants(ctx, e.Member, alarms)
+				_, _ = c.watchVariants(ctx, e.Member, alarms) // only a pending service has checks after a promotion
 			}
 		}
 	}
 	if only == everything {
 		c.verifyRollbacks(ctx, unverified)
-		c.reconcileVariants(ctx, pending, alarms)
-		c.forget(running)
+		watched := c.reconcileVariants(ctx, pending, alarms)
+		c.forget(running, watched)
 		c.setAlarms(alarms)
 	}
 }
@@ -447,6 +447,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
 		end := variants.Ending{WasDeferred: s.state.deferred != 0, FailureLimit: s.state.Plan.rules().FailureLimit(s.counts, len(next.Accepted) > 0)}
 		end.Forced = s.evidence.Op == PromoteAll
+		end.GateReplaced = s.state.input(s.evidence, s.now).Comparison.Replaced || c.gateReplaced()
 		if err := c.variants.TrackRollout(tx, next, end); err != nil {
 			return nil, err
 		}

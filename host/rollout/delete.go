@@ -25,7 +25,7 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 		keys = append(keys, calls.ComparisonKey(service, r.GetId()), stepsKey(service, r.GetId()))
 	}
 	for query := range limits.AnalysisQueries {
-		keys = append(keys, runKey(service, query))
+		keys = append(keys, runKey(service, query), rollouts.PromotedRunKey(service, query))
 	}
 	for _, key := range keys {
 		if err := tx.Delete(key); err != nil {

@@ -90,6 +90,9 @@ type (
 // evidenceOf lists what a transition out of a step rests on: one summary, and
 // each provider's raw answer.
 func evidenceOf(s *scene, d Decision) []audit.Evidence {
+	if len(d.Checks) == 0 && d.Decisive != nil { // after the promotion
+		d.Checks = []Check{*d.Decisive}
+	}
 	if !s.state.inStep() && len(d.Checks) == 0 {
 		return nil
 	}

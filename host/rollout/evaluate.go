@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
@@ -37,6 +38,15 @@ type evalKey struct {
 	service string
 	rollout string
 	query   int
+
+	afterPromotion bool // rollout is then a Watch.RunID
+}
+
+func (k evalKey) storeKey() string {
+	if k.afterPromotion {
+		return rollouts.PromotedRunKey(k.service, k.query)
+	}
+	return runKey(k.service, k.query)
 }
 
 // evaluator asks one query, never twice at a time. Guarded by Controller.mu.
@@ -61,37 +71,48 @@ func (c *Controller) evaluate(ctx context.Context, service string, r *statev1.Ro
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, q := range s.Plan.Queries {
-		key := evalKey{service, r.GetId(), i}
-		e := c.evals[key]
-		if e == nil {
-			e = &evaluator{}
-			c.evals[key] = e
+		if s.due(q, s.LastTick) {
+			c.startEvaluation(ctx, evalKey{service: service, rollout: r.GetId(), query: i}, q)
 		}
-		if e.busy || !s.due(q, s.LastTick) || time.Now().Before(e.due) {
-			continue
-		}
-		select {
-		case c.seats <- struct{}{}:
-		default:
-			return
-		}
-		e.busy = true
-		c.wg.Go(func() {
-			defer func() { <-c.seats }()
-			c.ask(ctx, key, q, e)
-		})
 	}
 }
 
-// forget drops the evaluators of rollouts that are not live: live is the live
-// rollout of each service, empty where it is not known. One that is busy
-// finishes and its result reaches nobody.
-func (c *Controller) forget(live map[string]string) {
+// startEvaluation evaluates a query in the background, unless it is too early or the host is too
+// busy. The caller holds c.mu.
+func (c *Controller) startEvaluation(ctx context.Context, key evalKey, q Query) {
+	e := c.evals[key]
+	if e == nil {
+		e = &evaluator{}
+		c.evals[key] = e
+	}
+	if e.busy || time.Now().Before(e.due) {
+		return
+	}
+	select {
+	case c.seats <- struct{}{}:
+	default:
+		return
+	}
+	e.busy = true
+	c.wg.Go(func() {
+		defer func() { <-c.seats }()
+		c.ask(ctx, key, q, e)
+	})
+}
+
+// forget drops the evaluators that are no longer required. By service, live has the ID of the live
+// rollout and watched that of the checks after a promotion, or "" where it is not known. A busy
+// evaluator finishes, and its result is discarded.
+func (c *Controller) forget(live, watched map[string]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.live.Store(&live)
 	for key := range c.evals {
-		if id, known := live[key.service]; !known || id != "" && id != key.rollout {
+		current := live
+		if key.afterPromotion {
+			current = watched
+		}
+		if id, known := current[key.service]; !known || id != "" && id != key.rollout {
 			delete(c.evals, key)
 		}
 	}
@@ -131,7 +152,7 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 		result.Took = Measurement{Verdict: Missing, Detail: why(err), State: req.GetState(), privateState: e.private, failed: true}
 	}
 	if comparison.IsGate(req.GetQuery()) && !result.Took.failed {
-		result.summarize(q, req)
+		result.summarize(q, req, c.gateReplaced())
 	}
 	if !slices.Equal(e.differences, result.Took.Differences) {
 		e.differences = result.Took.Differences
@@ -198,16 +219,7 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 		req.StepPercent = verdict.ControlShare / units.PerPercent
 	}
 	if q.GetProvider() != verdict.SequentialProvider && !comparison.IsGate(q) {
-		if req.CanaryAddresses, err = c.variants.Addresses(tx, key.service, plan.Canary); err != nil {
-			return nil, err
-		}
-		if req.Site, err = pages.Origin(tx, key.service, r.GetSpec().GetRehearsePaths()...); err != nil {
-			return nil, err
-		}
-		if req.StableAddresses, err = c.variants.Addresses(tx, key.service, plan.Stable); err != nil {
-			return nil, err
-		}
-		if req.Rehearsal, err = c.rehearsalInput(tx, key.service, r.GetSpec()); err != nil {
+		if err := c.addTargets(tx, req, r.GetSpec()); err != nil {
 			return nil, err
 		}
 	}
@@ -216,6 +228,16 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 		w.Requests += traffic.CanaryOpen.Streams()
 	}
 	return req, nil
+}
+
+// addTargets adds what a check requires to send requests of its own to the variants.
+func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, spec *donav1.StartRolloutRequest) error {
+	var errs [4]error
+	req.CanaryAddresses, errs[0] = c.variants.Addresses(tx, req.Service, req.CanaryVariant)
+	req.Site, errs[1] = pages.Origin(tx, req.Service, spec.GetRehearsePaths()...)
+	req.StableAddresses, errs[2] = c.variants.Addresses(tx, req.Service, req.StableVariant)
+	req.Rehearsal, errs[3] = c.rehearsalInput(tx, req.Service, spec)
+	return cmp.Or(errs[:]...)
 }
 
 // expandQuery replaces the placeholders in the query text. Only a rollout that an older

@@ -87,9 +87,13 @@ func (s State) input(e Evidence, now time.Time) *verdict.Input {
 }
 
 // summarize adds the host's summary of the request to a result of the compare gate's plugin.
-func (r *Result) summarize(q Query, req *pluginv1.EvaluateRequest) {
-	result, _ := q.compare(r.Took)
-	r.summary, _ = json.Marshal(verdict.Summarize(req, result == Pass)) // it has only strings and integers
+func (r *Result) summarize(q Query, req *pluginv1.EvaluateRequest, replaced bool) {
+	result, detail := q.compare(r.Took)
+	summary := verdict.Summarize(req, result == Pass)
+	if replaced {
+		summary.Quote(detail, result == Pass)
+	}
+	r.summary, _ = json.Marshal(summary) // it has only strings and integers
 }
 
 // comparison interprets a result of the compare gate's plugin.

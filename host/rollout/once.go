@@ -129,6 +129,6 @@ func (c *Controller) renewClaim(ctx context.Context, key evalKey, q Query, claim
 			return errUnwanted
 		}
 		run.DueMs = units.ToMS(tx.Now().Add(claimTTL))
-		return store.Save(tx, runKey(key.service, key.query), run)
+		return store.Save(tx, key.storeKey(), run)
 	})
 }

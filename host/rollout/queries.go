@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -148,4 +151,15 @@ func advisoryResults(checks []Check) string {
 		}
 	}
 	return strings.Join(parts, "; ")
+}
+
+// quoteOwnChecks lists the results of the user's checks that decide in place of the comparison.
+func quoteOwnChecks(checks []Check) (quotes string) {
+	for _, c := range checks {
+		builtIn := c.Provider == verdict.Provider || c.Name == rehearsal.CheckName
+		if !c.advisory && !builtIn {
+			quotes += fmt.Sprintf("; %s reported: %s", c.Name, c.Detail)
+		}
+	}
+	return text.Clip(quotes, maxReason)
 }

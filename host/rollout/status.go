@@ -74,6 +74,8 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if s.Phase.Live() {
 		st.RequestsNeeded = in.RequestsNeeded()
 		st.Warnings = in.Warnings()
+	} else {
+		st.EndedUnix = r.GetEndedMs() / 1000
 	}
 	if s.Phase == Progressing {
 		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
@@ -97,6 +99,9 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	}
 	for i, q := range s.Plan.Queries {
 		st.Analysis = append(st.Analysis, shown(r, s, e, i, q, tx.Now()))
+	}
+	if err := c.addAfterPromotion(tx, service, r, st); err != nil {
+		return nil, err
 	}
 	if check, short := s.capacityCheck(e); short && s.deferred == 0 && (check.Verdict != Pass || s.capacity.expired) {
 		st.Analysis = append(st.Analysis, check.proto())

@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -211,6 +212,9 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 	case s.last():
 		reason, unverified := s.input(e, now).PromotionReason()
 		d.Verified, n.Unverified = !unverified, unverified
+		if comparison.SelectedAsAdvisory(s.Plan.spec) {
+			reason += quoteOwnChecks(d.Checks)
+		}
 		d.move(Promote, Promoted, "dwell", reason)
 	case d.awaitCapacity(e, served):
 		d.Verified = true

@@ -66,7 +66,7 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		if err := checkTolerances(at, q, len(req.GetSteps())+len(req.GetSchedule())); err != nil {
 			return err
 		}
-		if err := cmp.Or(checkInterval(at, q, req), checkWhen(at, q), checkPlaceholders(at, q)); err != nil {
+		if err := cmp.Or(checkInterval(at, q, req), checkWhen(at, q), checkAfterPromotionSetting(at, q), checkPlaceholders(at, q)); err != nil {
 			return err
 		}
 		if p := verdict.LimitOf(req).BasisPoints(); verdict.TestsErrorLimit(q) && (p == 0 || p > 99*units.PerPercent) {
@@ -129,6 +129,7 @@ func checkQuery(at string, q *donav1.AnalysisQuery) error {
 	}
 	gate := comparison.Query()
 	gate.Advisory = q.GetAdvisory()
+	gate.AfterPromotionSeconds = q.GetAfterPromotionSeconds() // rejected with its own error
 	if comparison.IsGate(q) && !proto.Equal(q, gate) {
 		return refusal.Field(at, "is the compare gate, which accepts only no_max_value and advisory, and requires the first")
 	}

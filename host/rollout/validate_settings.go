@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -159,6 +160,21 @@ func checkWhen(at string, q *donav1.AnalysisQuery) error {
 		return refusal.Field(at+".initial_delay_seconds", "has no effect on a check that runs before traffic")
 	case when == beforeTraffic && q.GetSkipSteps() != 0:
 		return refusal.Field(at+".skip_steps", "has no effect on a check that runs before traffic")
+	}
+	return nil
+}
+
+// checkAfterPromotionSetting allows it only for a continuous check that requires no control group.
+func checkAfterPromotionSetting(at string, q *donav1.AnalysisQuery) error {
+	field := at + ".after_promotion_seconds"
+	switch d := units.Seconds(q.GetAfterPromotionSeconds()); {
+	case d == 0:
+	case d > afterpromotion.MaxDuration:
+		return refusal.Field(field, "must be at most %.0fh, got %s", afterpromotion.MaxDuration.Hours(), d)
+	case q.GetWhen() != continuous:
+		return refusal.Field(field, "has no effect on a check that runs once")
+	case comparison.IsGate(q), verdict.IsSequential(q):
+		return refusal.Field(field, "is not supported for a built-in gate, which evaluates only the steps: use bake, or a check of your own")
 	}
 	return nil
 }

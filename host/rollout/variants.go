@@ -103,7 +103,7 @@ func (a actions) StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (
 	return a.statusOf(tx, service, r)
 }
 
-func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.Return, reason, difference string) (_ *statev1.Rollout, err error) {
+func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.Return, breach variants.Breach) (_ *statev1.Rollout, err error) {
 	actor := "host:" + a.o.HostID
 	if plan.Supersede {
 		err = a.Supersede(tx, actor, service, "its stable variant "+plan.From+" was rolled back")
@@ -120,9 +120,16 @@ func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.
 	if err != nil || plan.UndoLatest && s.evidence.stableProblem() != "" {
 		return nil, err
 	}
-	s.record.BreachDifferences = []string{difference}
+	s.record.BreachDifferences = withoutEmpty([]string{breach.Difference})
 	s.record.AllDifferences = s.record.BreachDifferences
 	d := Decision{Next: s.state}
-	d.withdraw(RolledBack, s.evidence, "breach", reason)
+	if breach.Check != nil {
+		check, err := checkAfterPromotion(tx, breach.Watch, breach.Check)
+		if err != nil {
+			return nil, err
+		}
+		d.Decisive = &check
+	}
+	d.withdraw(RolledBack, s.evidence, "breach", breach.Reason)
 	return a.commit(tx, service, s, d, actor)
 }

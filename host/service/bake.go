@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -45,6 +46,9 @@ func (p *Plane) noteBakeChange(tx store.Tx, service string, next *donav1.StartRo
 	}
 	if next.GetBakeSeconds() > 0 && len(history.Synced) > 0 {
 		return refusal.Field("rollout.bake", bakes.NoOldVersion)
+	}
+	if afterpromotion.Selected(next) && len(history.Synced) > 0 {
+		return refusal.Field("rollout.analysis", "after_promotion %s", bakes.NoOldVersion)
 	}
 	changed, err := calls.EnableBake(tx, service, bakes.Seconds(next, history) > 0)
 	if err != nil || !changed {

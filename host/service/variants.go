@@ -58,7 +58,7 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 	pending := slices.ContainsFunc(history.Variants, func(v *statev1.VariantRecord) bool {
 		return v.Stage == statev1.VariantRecord_STAGE_WAITING || v.Stage == statev1.VariantRecord_STAGE_RETIRING
 	})
-	pending = pending || history.Suspicions != nil
+	pending = pending || history.Suspicions != nil || history.PromotionWatch != nil
 	var old statev1.VariantHistory
 	_, err := loadDerived(tx, variantsKey(service), &old)
 	if err == nil && !pending {
@@ -88,7 +88,7 @@ func sameRouting(a, b *statev1.VariantHistory) bool {
 }
 
 // PendingVariants lists the services with a variant that awaits its rollout or retirement, or whose
-// routes are being evaluated.
+// routes or checks are being evaluated.
 func (p *Plane) PendingVariants(tx store.ReadTx) (services []string, err error) {
 	return indexMembers(tx, pendingVariantsIndex)
 }
@@ -155,7 +155,7 @@ func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.Sta
 		if v.Image != "" && slices.ContainsFunc(s.Config.Weights, func(w *donav1.VariantWeight) bool { return w.Variant == v.Variant }) {
 			reply.VariantImages[v.Variant] = v.Image
 		}
-		if v.Blocker == "" || v.Blocker == lifecycle.AwaitsVisitors {
+		if v.Blocker == "" || v.Blocker == lifecycle.AwaitsVisitors || v.Blocker == lifecycle.AwaitsChecks {
 			continue
 		}
 		action := "rollout"

@@ -73,3 +73,13 @@ func DelayWarning(q *donav1.AnalysisQuery) string {
 	}
 	return fmt.Sprintf("check %s has no delay, so a step can pass before its data appears; set delay (--query-delay) to the time that the backend lags", q.GetName())
 }
+
+var stablePlaceholder = regexp.MustCompile(`(^|[^\\])\{\{\s*stable\s*\}\}`)
+
+// AfterPromotionWarning returns advice for a check that compares with a variant without traffic, or "".
+func AfterPromotionWarning(q *donav1.AnalysisQuery) string {
+	if q.GetAfterPromotionSeconds() == 0 || !stablePlaceholder.MatchString(Text(q)) {
+		return ""
+	}
+	return fmt.Sprintf("check %s queries {{stable}}, which has no traffic after the promotion; use after_promotion on a check with a fixed bound", q.GetName())
+}

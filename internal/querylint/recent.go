@@ -2,6 +2,7 @@ package querylint
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -30,4 +31,18 @@ func Stopped(q *donav1.AnalysisQuery, detail string) string {
 		return ""
 	}
 	return fmt.Sprintf("no data in the last %d s: it has stopped, or the check's delay is too short", q.DelaySeconds)
+}
+
+// rangeSelector matches the duration of a PromQL range or subquery, such as [1h30m] or [5m:1m].
+var rangeSelector = regexp.MustCompile(`\[\s*((?:\d+(?:ms|[smh]))+)\s*[:\]]`)
+
+// LongestRange returns how far back the fixed ranges of a check's query read, or 0. It ignores those
+// in days or longer units, which are baselines rather than the period that is checked.
+func LongestRange(q *donav1.AnalysisQuery) (longest time.Duration) {
+	for _, match := range rangeSelector.FindAllStringSubmatch(Text(q), -1) {
+		if d, err := time.ParseDuration(match[1]); err == nil && d < 24*time.Hour {
+			longest = max(longest, d)
+		}
+	}
+	return longest
 }

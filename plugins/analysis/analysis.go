@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -53,6 +54,11 @@ type supervisor interface {
 	Failed(id plugins.ID, reason string)
 	Repaired(id plugins.ID, flaw string)
 }
+
+// lister is another optional part of a Caller.
+type lister interface{ Statuses() []*donav1.PluginStatus }
+
+var _ lister = (*plugins.Host)(nil)
 
 var _ supervisor = (*plugins.Host)(nil)
 
@@ -115,7 +121,7 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 		Canary: req.GetCanary(), Stable: req.GetStable(), State: req.GetState(), Preflight: req.GetPreflight(),
 		CanaryAddresses: req.GetCanaryAddresses(), StableAddresses: req.GetStableAddresses(), StepDuration: req.GetStepDuration(),
 		Comparison: req.GetComparison(), ReplayUntil: req.GetReplayUntil(), DryRun: req.GetDryRun(),
-		Rehearsal: req.GetRehearsal(), Site: req.GetSite(),
+		Rehearsal: req.GetRehearsal(), Site: req.GetSite(), AfterPromotion: req.GetAfterPromotion(),
 	}
 	var reply *pluginv1.EvaluateReply
 	do := func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -183,6 +189,14 @@ func (f *Facade) PreflightResult(ctx context.Context, plugin string, req *plugin
 // after Validate.
 func (f *Facade) OwnVerdict(plugin string) bool {
 	return f.caller.Capable(plugins.ID{Kind: plugins.KindAnalysis, Name: plugin}, wire.CapabilityVerdict)
+}
+
+// External reports whether a plugin is the user's own, as one that overrides a built-in is.
+func (f *Facade) External(plugin string) bool {
+	host, ok := f.caller.(lister)
+	return ok && slices.ContainsFunc(host.Statuses(), func(p *donav1.PluginStatus) bool {
+		return p.Kind == string(plugins.KindAnalysis) && p.Name == plugin && p.Source != string(plugins.SourceBuiltin)
+	})
 }
 
 // Validate checks a configuration for the plugin. Errors: plugins.ErrUnknown,

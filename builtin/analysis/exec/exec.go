@@ -79,6 +79,9 @@ func (c Config) evaluate(ctx context.Context, req *pluginv1.EvaluateRequest) *pl
 	defer cancel()
 	cmd.Files = map[string]map[string]any{"comparison": evidence.Comparison(req), "rehearsal": evidence.Rehearsal(req)}
 	cmd.Site = new(req.GetSite())
+	if req.GetAfterPromotion() {
+		values["after_promotion"] = "true"
+	}
 	result, err := cmd.Run(ctx, values)
 	if err != nil {
 		r := fetch.Missing(&fetch.Failure{Text: err.Error()}, nil)

@@ -27,6 +27,8 @@ type (
 		Rehearsal   map[string]any `json:"rehearsal,omitempty"`  // only if the rollout rehearses
 		DryRun      bool           `json:"dry_run,omitempty"`
 		ReplayUntil string         `json:"replay_until,omitempty"` // RFC 3339
+
+		AfterPromotion bool `json:"after_promotion,omitempty"`
 	}
 	stepJSON struct {
 		Index   uint32 `json:"index"`
@@ -69,7 +71,7 @@ func body(req *pluginv1.EvaluateRequest) ([]byte, error) {
 	}
 	b.Canary.Addresses, b.Stable.Addresses = req.GetCanaryAddresses(), req.GetStableAddresses()
 	b.Comparison, b.DryRun = evidence.Comparison(req), req.GetDryRun()
-	b.Rehearsal = evidence.Rehearsal(req)
+	b.Rehearsal, b.AfterPromotion = evidence.Rehearsal(req), req.GetAfterPromotion()
 	if at := req.GetReplayUntil(); at != nil {
 		b.ReplayUntil = at.AsTime().Format(time.RFC3339Nano)
 	}

@@ -452,3 +452,21 @@ func FuzzAnswer(f *testing.F) {
 		}
 	})
 }
+
+func TestRequestAfterThePromotion(t *testing.T) {
+	bodies := make(chan string, 1)
+	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		text, err := io.ReadAll(r.Body)
+		if err != nil {
+			t.Error(err)
+		}
+		bodies <- string(text)
+	}))
+	defer s.Close()
+	req := request()
+	req.AfterPromotion = true
+	evaluate(t, webhook.Config{URL: s.URL}, req)
+	if got := <-bodies; !strings.Contains(got, `"after_promotion":true`) {
+		t.Errorf("the marker is missing from %s", got)
+	}
+}

@@ -899,6 +899,70 @@ func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
+type AfterPromotionStatus_State int32
+
+const (
+	AfterPromotionStatus_STATE_UNSPECIFIED       AfterPromotionStatus_State = 0
+	AfterPromotionStatus_STATE_RUNNING           AfterPromotionStatus_State = 1
+	AfterPromotionStatus_STATE_PASSED            AfterPromotionStatus_State = 2
+	AfterPromotionStatus_STATE_UNCHECKED         AfterPromotionStatus_State = 3 // a check had no result by its deadline
+	AfterPromotionStatus_STATE_BREACHED          AfterPromotionStatus_State = 4 // a breach only raised an alarm
+	AfterPromotionStatus_STATE_CANCELLED         AfterPromotionStatus_State = 5 // the traffic has moved for another reason
+	AfterPromotionStatus_STATE_ROLLED_BACK       AfterPromotionStatus_State = 6 // a breach caused a rollback
+	AfterPromotionStatus_STATE_RESTORED_BREACHES AfterPromotionStatus_State = 7 // and the restored variant breaches too, so the cause is probably elsewhere
+)
+
+// Enum value maps for AfterPromotionStatus_State.
+var (
+	AfterPromotionStatus_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "STATE_RUNNING",
+		2: "STATE_PASSED",
+		3: "STATE_UNCHECKED",
+		4: "STATE_BREACHED",
+		5: "STATE_CANCELLED",
+		6: "STATE_ROLLED_BACK",
+		7: "STATE_RESTORED_BREACHES",
+	}
+	AfterPromotionStatus_State_value = map[string]int32{
+		"STATE_UNSPECIFIED":       0,
+		"STATE_RUNNING":           1,
+		"STATE_PASSED":            2,
+		"STATE_UNCHECKED":         3,
+		"STATE_BREACHED":          4,
+		"STATE_CANCELLED":         5,
+		"STATE_ROLLED_BACK":       6,
+		"STATE_RESTORED_BREACHES": 7,
+	}
+)
+
+func (x AfterPromotionStatus_State) Enum() *AfterPromotionStatus_State {
+	p := new(AfterPromotionStatus_State)
+	*p = x
+	return p
+}
+
+func (x AfterPromotionStatus_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AfterPromotionStatus_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+}
+
+func (AfterPromotionStatus_State) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[14]
+}
+
+func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
+func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+}
+
 type StartDeploymentRequest_Strategy int32
 
 const (
@@ -935,11 +999,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -948,7 +1012,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 type Deployment_State int32
@@ -993,11 +1057,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[15]
+	return &file_dona_v1_control_proto_enumTypes[16]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -1006,7 +1070,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58, 0}
 }
 
 type EndpointHealth_State int32
@@ -1045,11 +1109,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[16]
+	return &file_dona_v1_control_proto_enumTypes[17]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1058,7 +1122,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1097,11 +1161,11 @@ func (x ShapeObservation_Result) String() string {
 }
 
 func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
 }
 
 func (ShapeObservation_Result) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[17]
+	return &file_dona_v1_control_proto_enumTypes[18]
 }
 
 func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
@@ -1110,7 +1174,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97, 0}
 }
 
 type Empty struct {
@@ -5483,9 +5547,12 @@ type AnalysisQuery struct {
 	Advisory            bool                   `protobuf:"varint,16,opt,name=advisory,proto3" json:"advisory,omitempty"` // recorded, but never holds or ends the rollout
 	// How long an event takes to appear in the backend, at most 3600. Each step lasts that much
 	// longer, so that its final measurement covers its end.
-	DelaySeconds  uint32 `protobuf:"varint,17,opt,name=delay_seconds,json=delaySeconds,proto3" json:"delay_seconds,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DelaySeconds uint32 `protobuf:"varint,17,opt,name=delay_seconds,json=delaySeconds,proto3" json:"delay_seconds,omitempty"`
+	// How long a continuous check keeps running after the promotion, at most 604800. The replaced
+	// variant is kept at least as long, and a breach rolls back. 0 = it stops at the promotion.
+	AfterPromotionSeconds uint32 `protobuf:"varint,18,opt,name=after_promotion_seconds,json=afterPromotionSeconds,proto3" json:"after_promotion_seconds,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *AnalysisQuery) Reset() {
@@ -5637,6 +5704,13 @@ func (x *AnalysisQuery) GetDelaySeconds() uint32 {
 	return 0
 }
 
+func (x *AnalysisQuery) GetAfterPromotionSeconds() uint32 {
+	if x != nil {
+		return x.AfterPromotionSeconds
+	}
+	return 0
+}
+
 type ControlRolloutRequest struct {
 	state         protoimpl.MessageState       `protogen:"open.v1"`
 	Service       string                       `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -5747,6 +5821,8 @@ type RolloutStatus struct {
 	Accepted           []string               `protobuf:"bytes,30,rep,name=accepted,proto3" json:"accepted,omitempty"`                                                  // by the accept list, by ACCEPT_DIFFERENCE or by inheritance
 	Inherited          []string               `protobuf:"bytes,31,rep,name=inherited,proto3" json:"inherited,omitempty"`                                                // the part of accepted that comes from superseded variants
 	Bake               *BakeStatus            `protobuf:"bytes,32,opt,name=bake,proto3" json:"bake,omitempty"`                                                          // set while the variant that serves has a fallback because of bake_seconds
+	AfterPromotion     *AfterPromotionStatus  `protobuf:"bytes,33,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`                // set once checks with after_promotion_seconds have begun
+	EndedUnix          int64                  `protobuf:"varint,34,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`                              // 0 while it is in progress
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6005,6 +6081,20 @@ func (x *RolloutStatus) GetBake() *BakeStatus {
 	return nil
 }
 
+func (x *RolloutStatus) GetAfterPromotion() *AfterPromotionStatus {
+	if x != nil {
+		return x.AfterPromotion
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetEndedUnix() int64 {
+	if x != nil {
+		return x.EndedUnix
+	}
+	return 0
+}
+
 // A promoted variant that is still protected by an earlier one.
 type BakeStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6082,6 +6172,76 @@ func (x *BakeStatus) GetSummary() string {
 	return ""
 }
 
+// The checks that continue after a promotion. The rollout that they belong to has their results
+// in analysis. While they run, a later rollout has this status too.
+type AfterPromotionStatus struct {
+	state         protoimpl.MessageState     `protogen:"open.v1"`
+	Variant       string                     `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"` // that was promoted
+	State         AfterPromotionStatus_State `protobuf:"varint,2,opt,name=state,proto3,enum=dona.v1.AfterPromotionStatus_State" json:"state,omitempty"`
+	Summary       string                     `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`                       // the state in one human-readable line
+	UntilUnix     int64                      `protobuf:"varint,4,opt,name=until_unix,json=untilUnix,proto3" json:"until_unix,omitempty"` // when the last of the checks is due to end
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AfterPromotionStatus) Reset() {
+	*x = AfterPromotionStatus{}
+	mi := &file_dona_v1_control_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AfterPromotionStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AfterPromotionStatus) ProtoMessage() {}
+
+func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
+func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *AfterPromotionStatus) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *AfterPromotionStatus) GetState() AfterPromotionStatus_State {
+	if x != nil {
+		return x.State
+	}
+	return AfterPromotionStatus_STATE_UNSPECIFIED
+}
+
+func (x *AfterPromotionStatus) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *AfterPromotionStatus) GetUntilUnix() int64 {
+	if x != nil {
+		return x.UntilUnix
+	}
+	return 0
+}
+
 type AnalysisResult struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6096,13 +6256,14 @@ type AnalysisResult struct {
 	HasValue         bool                   `protobuf:"varint,10,opt,name=has_value,json=hasValue,proto3" json:"has_value,omitempty"`                           // whether value is set; the built-in gates report percent (errors) or milliseconds (latency)
 	Advisory         bool                   `protobuf:"varint,11,opt,name=advisory,proto3" json:"advisory,omitempty"`                                           // does not affect the rollout
 	RunningSinceUnix int64                  `protobuf:"varint,12,opt,name=running_since_unix,json=runningSinceUnix,proto3" json:"running_since_unix,omitempty"` // start of a measurement that is still running; 0 = none
+	AfterPromotion   bool                   `protobuf:"varint,13,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`         // measured after the promotion, because of after_promotion_seconds
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6275,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6288,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -6214,6 +6375,13 @@ func (x *AnalysisResult) GetRunningSinceUnix() int64 {
 	return 0
 }
 
+func (x *AnalysisResult) GetAfterPromotion() bool {
+	if x != nil {
+		return x.AfterPromotion
+	}
+	return false
+}
+
 type VariantStats struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Variant       string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -6231,7 +6399,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6243,7 +6411,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6256,7 +6424,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -6335,7 +6503,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6347,7 +6515,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6360,7 +6528,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -6413,7 +6581,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6593,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6606,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Artifact) GetService() string {
@@ -6502,7 +6670,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6514,7 +6682,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6527,7 +6695,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -6573,7 +6741,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6753,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6598,7 +6766,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Release) GetService() string {
@@ -6670,7 +6838,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6682,7 +6850,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6695,7 +6863,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -6771,7 +6939,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6783,7 +6951,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6796,7 +6964,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Deployment) GetId() string {
@@ -6875,7 +7043,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +7055,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6900,7 +7068,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -6950,7 +7118,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6962,7 +7130,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6975,7 +7143,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -7028,7 +7196,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7040,7 +7208,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7053,7 +7221,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -7156,7 +7324,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7168,7 +7336,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7181,7 +7349,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -7218,7 +7386,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7230,7 +7398,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7243,7 +7411,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -7388,7 +7556,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7400,7 +7568,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7413,7 +7581,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -7480,7 +7648,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7660,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7673,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -7565,7 +7733,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7577,7 +7745,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7590,7 +7758,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -7654,7 +7822,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7666,7 +7834,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7679,7 +7847,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -7722,7 +7890,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7734,7 +7902,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7747,7 +7915,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -7789,7 +7957,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +7969,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +7982,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -7905,7 +8073,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7917,7 +8085,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7930,7 +8098,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -8016,7 +8184,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8028,7 +8196,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8041,7 +8209,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -8092,7 +8260,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8104,7 +8272,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8117,7 +8285,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -8167,7 +8335,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8179,7 +8347,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8192,7 +8360,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Ingress) GetService() string {
@@ -8233,7 +8401,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8413,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8426,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -8284,7 +8452,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8296,7 +8464,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8309,7 +8477,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -8330,7 +8498,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8342,7 +8510,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8355,7 +8523,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SharedService) GetService() string {
@@ -8388,7 +8556,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8400,7 +8568,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8413,7 +8581,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -8432,7 +8600,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8444,7 +8612,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8457,7 +8625,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -8476,7 +8644,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8488,7 +8656,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8501,7 +8669,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -8520,7 +8688,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8532,7 +8700,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8545,7 +8713,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -8565,7 +8733,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8577,7 +8745,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8590,7 +8758,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -8617,7 +8785,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8629,7 +8797,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8642,7 +8810,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -8669,7 +8837,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8681,7 +8849,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8694,7 +8862,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -8719,7 +8887,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8899,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8912,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 type ListServicesReply struct {
@@ -8756,7 +8924,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8768,7 +8936,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8781,7 +8949,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -8806,7 +8974,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8818,7 +8986,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8831,7 +8999,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -8896,7 +9064,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8908,7 +9076,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8921,7 +9089,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -8995,7 +9163,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9007,7 +9175,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9020,7 +9188,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -9163,7 +9331,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9175,7 +9343,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9188,7 +9356,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -9288,7 +9456,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9300,7 +9468,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9313,7 +9481,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -9443,7 +9611,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9455,7 +9623,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9468,7 +9636,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -9512,7 +9680,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9524,7 +9692,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9537,7 +9705,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -9588,7 +9756,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9600,7 +9768,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9613,7 +9781,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -9686,7 +9854,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9698,7 +9866,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9711,7 +9879,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -9811,7 +9979,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9823,7 +9991,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9836,7 +10004,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -10056,7 +10224,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10068,7 +10236,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10081,7 +10249,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -10119,7 +10287,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10131,7 +10299,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10144,7 +10312,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -10679,7 +10847,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vRolloutStep\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\rR\aseconds\x12\x1a\n" +
-	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xac\x05\n" +
+	"\bapproval\x18\x03 \x01(\bR\bapproval\"\xe4\x05\n" +
 	"\rAnalysisQuery\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0eprometheus_url\x18\x02 \x01(\tR\rprometheusUrl\x12\x14\n" +
@@ -10701,7 +10869,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10interval_seconds\x18\x0e \x01(\rR\x0fintervalSeconds\x12/\n" +
 	"\x04when\x18\x0f \x01(\x0e2\x1b.dona.v1.AnalysisQuery.WhenR\x04when\x12\x1a\n" +
 	"\badvisory\x18\x10 \x01(\bR\badvisory\x12#\n" +
-	"\rdelay_seconds\x18\x11 \x01(\rR\fdelaySeconds\"I\n" +
+	"\rdelay_seconds\x18\x11 \x01(\rR\fdelaySeconds\x126\n" +
+	"\x17after_promotion_seconds\x18\x12 \x01(\rR\x15afterPromotionSeconds\"I\n" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_EACH_STEP\x10\x01\x12\x17\n" +
@@ -10724,8 +10893,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xce\n" +
-	"\n" +
+	"\"\xb5\v\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -10762,7 +10930,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdifferences\x18\x1d \x03(\tR\vdifferences\x12\x1a\n" +
 	"\baccepted\x18\x1e \x03(\tR\baccepted\x12\x1c\n" +
 	"\tinherited\x18\x1f \x03(\tR\tinherited\x12'\n" +
-	"\x04bake\x18  \x01(\v2\x13.dona.v1.BakeStatusR\x04bake\"\xc1\x01\n" +
+	"\x04bake\x18  \x01(\v2\x13.dona.v1.BakeStatusR\x04bake\x12F\n" +
+	"\x0fafter_promotion\x18! \x01(\v2\x1d.dona.v1.AfterPromotionStatusR\x0eafterPromotion\x12\x1d\n" +
+	"\n" +
+	"ended_unix\x18\" \x01(\x03R\tendedUnix\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -10779,7 +10950,22 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bfallback\x18\x02 \x01(\tR\bfallback\x12\x1a\n" +
 	"\bunproven\x18\x03 \x01(\tR\bunproven\x12#\n" +
 	"\rdeadline_unix\x18\x04 \x01(\x03R\fdeadlineUnix\x12\x18\n" +
-	"\asummary\x18\x05 \x01(\tR\asummary\"\xfc\x02\n" +
+	"\asummary\x18\x05 \x01(\tR\asummary\"\xdc\x02\n" +
+	"\x14AfterPromotionStatus\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x129\n" +
+	"\x05state\x18\x02 \x01(\x0e2#.dona.v1.AfterPromotionStatus.StateR\x05state\x12\x18\n" +
+	"\asummary\x18\x03 \x01(\tR\asummary\x12\x1d\n" +
+	"\n" +
+	"until_unix\x18\x04 \x01(\x03R\tuntilUnix\"\xb5\x01\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSTATE_RUNNING\x10\x01\x12\x10\n" +
+	"\fSTATE_PASSED\x10\x02\x12\x13\n" +
+	"\x0fSTATE_UNCHECKED\x10\x03\x12\x12\n" +
+	"\x0eSTATE_BREACHED\x10\x04\x12\x13\n" +
+	"\x0fSTATE_CANCELLED\x10\x05\x12\x15\n" +
+	"\x11STATE_ROLLED_BACK\x10\x06\x12\x1b\n" +
+	"\x17STATE_RESTORED_BREACHES\x10\a\"\xa5\x03\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -10793,7 +10979,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\thas_value\x18\n" +
 	" \x01(\bR\bhasValue\x12\x1a\n" +
 	"\badvisory\x18\v \x01(\bR\badvisory\x12,\n" +
-	"\x12running_since_unix\x18\f \x01(\x03R\x10runningSinceUnix\"\x8b\x02\n" +
+	"\x12running_since_unix\x18\f \x01(\x03R\x10runningSinceUnix\x12'\n" +
+	"\x0fafter_promotion\x18\r \x01(\bR\x0eafterPromotion\"\x8b\x02\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -11273,8 +11460,8 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 19)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -11290,293 +11477,297 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(AnalysisQuery_When)(0),              // 11: dona.v1.AnalysisQuery.When
 	(ControlRolloutRequest_Action)(0),    // 12: dona.v1.ControlRolloutRequest.Action
 	(RolloutStatus_State)(0),             // 13: dona.v1.RolloutStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 14: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 15: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 16: dona.v1.EndpointHealth.State
-	(ShapeObservation_Result)(0),         // 17: dona.v1.ShapeObservation.Result
-	(*Empty)(nil),                        // 18: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 19: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 20: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 21: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 22: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 23: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 24: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 25: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 26: dona.v1.ConfigSnapshot
-	(*PreviewTarget)(nil),                // 27: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 28: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 29: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 30: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 31: dona.v1.VariantWeight
-	(*Route)(nil),                        // 32: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 33: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 34: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 35: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 36: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 37: dona.v1.FlagValue
-	(*Condition)(nil),                    // 38: dona.v1.Condition
-	(*Bucketing)(nil),                    // 39: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 40: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 41: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 42: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 43: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 44: dona.v1.StatsBatch
-	(*RouteWatch)(nil),                   // 45: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 46: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 47: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 48: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 49: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 50: dona.v1.Page
-	(*RouteOpinions)(nil),                // 51: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 52: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 53: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 54: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 55: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 56: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 57: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 58: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 59: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 60: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 61: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 62: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 63: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 64: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 65: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 66: dona.v1.RolloutStatus
-	(*BakeStatus)(nil),                   // 67: dona.v1.BakeStatus
-	(*AnalysisResult)(nil),               // 68: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 69: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 70: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 71: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 72: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 73: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 74: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 75: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 76: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 77: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 78: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 79: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 80: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 81: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 82: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 83: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 84: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 85: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 86: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 87: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 88: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 89: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 90: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 91: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 92: dona.v1.IngressRules
-	(*SharedService)(nil),                // 93: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 94: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 95: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 96: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 97: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 98: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 99: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 100: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 101: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 102: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 103: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 104: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 105: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 106: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 107: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 108: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 109: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 110: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 111: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 112: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 113: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 114: dona.v1.ShapeObservation
-	nil,                                  // 115: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 116: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 117: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 118: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 119: dona.v1.Release.ConfigEntry
-	nil,                                  // 120: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 121: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 122: google.protobuf.Struct
+	(AfterPromotionStatus_State)(0),      // 14: dona.v1.AfterPromotionStatus.State
+	(StartDeploymentRequest_Strategy)(0), // 15: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 16: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 17: dona.v1.EndpointHealth.State
+	(ShapeObservation_Result)(0),         // 18: dona.v1.ShapeObservation.Result
+	(*Empty)(nil),                        // 19: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 20: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 21: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 22: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 23: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 24: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 25: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 26: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 27: dona.v1.ConfigSnapshot
+	(*PreviewTarget)(nil),                // 28: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 29: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 30: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 31: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 32: dona.v1.VariantWeight
+	(*Route)(nil),                        // 33: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 34: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 35: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 36: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 37: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 38: dona.v1.FlagValue
+	(*Condition)(nil),                    // 39: dona.v1.Condition
+	(*Bucketing)(nil),                    // 40: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 41: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 42: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 43: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 44: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 45: dona.v1.StatsBatch
+	(*RouteWatch)(nil),                   // 46: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 47: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 48: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 49: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 50: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 51: dona.v1.Page
+	(*RouteOpinions)(nil),                // 52: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 53: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 54: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 55: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 56: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 57: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 58: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 59: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 60: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 61: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 62: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 63: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 64: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 65: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 66: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 67: dona.v1.RolloutStatus
+	(*BakeStatus)(nil),                   // 68: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 69: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 70: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 71: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 72: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 73: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 74: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 75: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 76: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 77: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 78: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 79: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 80: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 81: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 82: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 83: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 84: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 85: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 86: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 87: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 88: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 89: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 90: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 91: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 92: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 93: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 94: dona.v1.IngressRules
+	(*SharedService)(nil),                // 95: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 96: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 97: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 98: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 99: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 100: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 101: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 102: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 103: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 104: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 105: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 106: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 107: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 108: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 109: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 110: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 111: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 112: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 113: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 114: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 115: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 116: dona.v1.ShapeObservation
+	nil,                                  // 117: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 118: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 119: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 120: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 121: dona.v1.Release.ConfigEntry
+	nil,                                  // 122: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 123: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 124: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	115, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	20,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	21,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	30,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	31,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	36,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	35,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	121, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	117, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	21,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	22,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	31,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	32,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	37,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	36,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	123, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	28,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	47,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	27,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	45,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	29,  // 14: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	31,  // 15: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	30,  // 16: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	29,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	48,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	28,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	46,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	30,  // 14: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	32,  // 15: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	31,  // 16: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 17: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	32,  // 18: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	34,  // 19: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	41,  // 20: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	33,  // 18: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	35,  // 19: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	42,  // 20: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 21: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	37,  // 22: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	38,  // 23: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	38,  // 22: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	39,  // 23: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 24: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	39,  // 25: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	40,  // 25: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 26: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	38,  // 27: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	40,  // 28: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	39,  // 29: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	36,  // 30: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	43,  // 31: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	56,  // 32: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	57,  // 33: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	58,  // 34: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	59,  // 35: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	56,  // 36: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	55,  // 37: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	54,  // 38: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	52,  // 39: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	49,  // 40: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	46,  // 41: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	48,  // 42: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	50,  // 43: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	51,  // 44: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	51,  // 45: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	53,  // 46: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	112, // 47: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	39,  // 27: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	41,  // 28: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	40,  // 29: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	37,  // 30: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	44,  // 31: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	57,  // 32: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	58,  // 33: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	59,  // 34: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	60,  // 35: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	57,  // 36: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	56,  // 37: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	55,  // 38: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	53,  // 39: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	50,  // 40: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	47,  // 41: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	49,  // 42: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	51,  // 43: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	52,  // 44: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	52,  // 45: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	54,  // 46: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	114, // 47: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 48: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	10,  // 49: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	64,  // 50: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	63,  // 51: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	32,  // 52: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	62,  // 53: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	122, // 54: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	65,  // 50: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	64,  // 51: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	33,  // 52: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	63,  // 53: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	124, // 54: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	11,  // 55: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	12,  // 56: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
 	13,  // 57: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	68,  // 58: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	63,  // 59: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	67,  // 60: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	2,   // 61: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	116, // 62: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	117, // 63: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	118, // 64: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	119, // 65: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	14,  // 66: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	61,  // 67: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	14,  // 68: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	15,  // 69: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	35,  // 70: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	122, // 71: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	122, // 72: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	26,  // 73: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	66,  // 74: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	69,  // 75: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	75,  // 76: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	89,  // 77: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	90,  // 78: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	93,  // 79: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	88,  // 80: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	87,  // 81: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	85,  // 82: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	120, // 83: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	30,  // 84: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	81,  // 85: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	82,  // 86: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	83,  // 87: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	84,  // 88: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	86,  // 89: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	16,  // 90: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	35,  // 91: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	122, // 92: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	122, // 93: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 94: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	59,  // 95: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	90,  // 96: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	71,  // 97: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	73,  // 98: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	108, // 99: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	108, // 100: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	108, // 101: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	108, // 102: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	108, // 103: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	108, // 104: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	108, // 105: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	51,  // 106: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	107, // 107: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	106, // 108: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	21,  // 109: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	113, // 110: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 111: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	110, // 112: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	110, // 113: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	109, // 114: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	110, // 115: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	110, // 116: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	111, // 117: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 118: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 119: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	114, // 120: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	113, // 121: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	17,  // 122: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	19,  // 123: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	25,  // 124: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	44,  // 125: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	91,  // 126: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	22,  // 127: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	42,  // 128: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	61,  // 129: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	65,  // 130: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	33,  // 131: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	70,  // 132: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	72,  // 133: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	74,  // 134: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	76,  // 135: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	77,  // 136: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	78,  // 137: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	79,  // 138: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	79,  // 139: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	101, // 140: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	94,  // 141: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	96,  // 142: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	98,  // 143: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	99,  // 144: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	100, // 145: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	103, // 146: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	24,  // 147: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	26,  // 148: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	60,  // 149: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	92,  // 150: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	23,  // 151: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	18,  // 152: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	18,  // 153: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	66,  // 154: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	18,  // 155: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	71,  // 156: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	73,  // 157: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	75,  // 158: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	18,  // 159: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	18,  // 160: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	18,  // 161: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	80,  // 162: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	80,  // 163: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	102, // 164: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	95,  // 165: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	97,  // 166: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	18,  // 167: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	18,  // 168: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	18,  // 169: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	104, // 170: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	147, // [147:171] is the sub-list for method output_type
-	123, // [123:147] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	70,  // 58: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	64,  // 59: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	68,  // 60: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	69,  // 61: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	14,  // 62: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 63: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	118, // 64: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	119, // 65: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	120, // 66: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	121, // 67: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	15,  // 68: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	62,  // 69: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	15,  // 70: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	16,  // 71: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	36,  // 72: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	124, // 73: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	124, // 74: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	27,  // 75: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	67,  // 76: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	71,  // 77: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	77,  // 78: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	91,  // 79: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	92,  // 80: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	95,  // 81: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	90,  // 82: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	89,  // 83: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	87,  // 84: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	122, // 85: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	31,  // 86: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	83,  // 87: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	84,  // 88: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	85,  // 89: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	86,  // 90: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	88,  // 91: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	17,  // 92: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	36,  // 93: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	124, // 94: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	124, // 95: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 96: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	60,  // 97: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	92,  // 98: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	73,  // 99: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	75,  // 100: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	110, // 101: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	110, // 102: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	110, // 103: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	110, // 104: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	110, // 105: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	110, // 106: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	110, // 107: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	52,  // 108: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	109, // 109: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	108, // 110: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	22,  // 111: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	115, // 112: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 113: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	112, // 114: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	112, // 115: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	111, // 116: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	112, // 117: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	112, // 118: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	113, // 119: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 120: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 121: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	116, // 122: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	115, // 123: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	18,  // 124: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	20,  // 125: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	26,  // 126: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	45,  // 127: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	93,  // 128: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	23,  // 129: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	43,  // 130: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	62,  // 131: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	66,  // 132: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	34,  // 133: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	72,  // 134: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	74,  // 135: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	76,  // 136: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	78,  // 137: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	79,  // 138: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	80,  // 139: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	81,  // 140: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	81,  // 141: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	103, // 142: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	96,  // 143: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	98,  // 144: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	100, // 145: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	101, // 146: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	102, // 147: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	105, // 148: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	25,  // 149: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	27,  // 150: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	61,  // 151: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	94,  // 152: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	24,  // 153: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	19,  // 154: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	19,  // 155: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	67,  // 156: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	19,  // 157: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	73,  // 158: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	75,  // 159: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	77,  // 160: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	19,  // 161: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	19,  // 162: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	19,  // 163: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	82,  // 164: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	82,  // 165: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	104, // 166: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	97,  // 167: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	99,  // 168: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	19,  // 169: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	19,  // 170: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	19,  // 171: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	106, // 172: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	149, // [149:173] is the sub-list for method output_type
+	125, // [125:149] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -11593,15 +11784,15 @@ func file_dona_v1_control_proto_init() {
 		(*Condition_BasisPoints)(nil),
 	}
 	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[56].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[60].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[57].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[61].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      18,
-			NumMessages:   103,
+			NumEnums:      19,
+			NumMessages:   104,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

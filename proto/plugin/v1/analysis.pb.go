@@ -54,9 +54,13 @@ type EvaluateRequest struct {
 	Rehearsal   *Rehearsal             `protobuf:"bytes,20,opt,name=rehearsal,proto3" json:"rehearsal,omitempty"`          // absent unless the rollout rehearses; the gates and replays do not get it
 	// The scheme and host at which visitors reach the service, such as https://example.com. A request
 	// to an address above needs them in Host and X-Forwarded-Proto. Empty if unknown.
-	Site          string `protobuf:"bytes,21,opt,name=site,proto3" json:"site,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Site string `protobuf:"bytes,21,opt,name=site,proto3" json:"site,omitempty"`
+	// The promotion is over. Only a query with after_promotion_seconds gets such calls. The canary
+	// is the variant that serves, and stable has no traffic. step_started_at is the start of a
+	// sliding period, the windows have at most its last 60 s, and the comparison is empty.
+	AfterPromotion bool `protobuf:"varint,22,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *EvaluateRequest) Reset() {
@@ -234,6 +238,13 @@ func (x *EvaluateRequest) GetSite() string {
 		return x.Site
 	}
 	return ""
+}
+
+func (x *EvaluateRequest) GetAfterPromotion() bool {
+	if x != nil {
+		return x.AfterPromotion
+	}
+	return false
 }
 
 // What a check may request from the variants' addresses.
@@ -786,7 +797,7 @@ var File_plugin_v1_analysis_proto protoreflect.FileDescriptor
 
 const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\n" +
-	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe2\x06\n" +
+	"\x18plugin/v1/analysis.proto\x12\tplugin.v1\x1a\x15dona/v1/control.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8b\a\n" +
 	"\x0fEvaluateRequest\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x1d\n" +
@@ -814,7 +825,8 @@ const file_plugin_v1_analysis_proto_rawDesc = "" +
 	"\freplay_until\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vreplayUntil\x12\x17\n" +
 	"\adry_run\x18\x13 \x01(\bR\x06dryRun\x122\n" +
 	"\trehearsal\x18\x14 \x01(\v2\x14.plugin.v1.RehearsalR\trehearsal\x12\x12\n" +
-	"\x04site\x18\x15 \x01(\tR\x04site\"\x8a\x03\n" +
+	"\x04site\x18\x15 \x01(\tR\x04site\x12'\n" +
+	"\x0fafter_promotion\x18\x16 \x01(\bR\x0eafterPromotion\"\x8a\x03\n" +
 	"\tRehearsal\x12#\n" +
 	"\x05pages\x18\x01 \x03(\v2\r.dona.v1.PageR\x05pages\x12\x18\n" +
 	"\aexclude\x18\x02 \x03(\tR\aexclude\x12\x1a\n" +

@@ -25,17 +25,18 @@ const (
 // host/<id>; index host, by seen_ms. Each host of a shared store writes its own
 // again and again and takes it away when it stops, so that all know of one another.
 type HostRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                       // of the program
-	Grpc          string                 `protobuf:"bytes,3,opt,name=grpc,proto3" json:"grpc,omitempty"`                             // where it listens
-	StartedMs     int64                  `protobuf:"varint,4,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"` // store clock, as seen_ms
-	SeenMs        int64                  `protobuf:"varint,5,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
-	Process       string                 `protobuf:"bytes,6,opt,name=process,proto3" json:"process,omitempty"`         // two processes with one id are two data directories that were one
-	Authorities   []string               `protobuf:"bytes,7,rep,name=authorities,proto3" json:"authorities,omitempty"` // key ids of the authorities whose keys it has
-	Installed     *HostPlugins           `protobuf:"bytes,15,opt,name=installed,proto3" json:"installed,omitempty"`    // absent if the host does not report its plugins
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Id                 string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Version            string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                       // of the program
+	Grpc               string                 `protobuf:"bytes,3,opt,name=grpc,proto3" json:"grpc,omitempty"`                             // where it listens
+	StartedMs          int64                  `protobuf:"varint,4,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"` // store clock, as seen_ms
+	SeenMs             int64                  `protobuf:"varint,5,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
+	Process            string                 `protobuf:"bytes,6,opt,name=process,proto3" json:"process,omitempty"`                                                     // two processes with one id are two data directories that were one
+	Authorities        []string               `protobuf:"bytes,7,rep,name=authorities,proto3" json:"authorities,omitempty"`                                             // key ids of the authorities whose keys it has
+	Installed          *HostPlugins           `protobuf:"bytes,15,opt,name=installed,proto3" json:"installed,omitempty"`                                                // absent if the host does not report its plugins
+	RunsAfterPromotion bool                   `protobuf:"varint,16,opt,name=runs_after_promotion,json=runsAfterPromotion,proto3" json:"runs_after_promotion,omitempty"` // it knows AnalysisQuery.after_promotion_seconds
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *HostRecord) Reset() {
@@ -122,6 +123,13 @@ func (x *HostRecord) GetInstalled() *HostPlugins {
 		return x.Installed
 	}
 	return nil
+}
+
+func (x *HostRecord) GetRunsAfterPromotion() bool {
+	if x != nil {
+		return x.RunsAfterPromotion
+	}
+	return false
 }
 
 // store/adopted: the newest generation of a shared store whose adoption is in the
@@ -586,7 +594,7 @@ var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xf3\x01\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xa5\x02\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -597,7 +605,8 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\aseen_ms\x18\x05 \x01(\x03R\x06seenMs\x12\x18\n" +
 	"\aprocess\x18\x06 \x01(\tR\aprocess\x12 \n" +
 	"\vauthorities\x18\a \x03(\tR\vauthorities\x123\n" +
-	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\"=\n" +
+	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\x120\n" +
+	"\x14runs_after_promotion\x18\x10 \x01(\bR\x12runsAfterPromotion\"=\n" +
 	"\aAdopted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +

@@ -25,68 +25,70 @@ const (
 
 // svc/<service>/rollout: the service's newest rollout, live or ended.
 type Rollout struct {
-	state               protoimpl.MessageState  `protogen:"open.v1"`
-	Id                  string                  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Spec                *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	State               v1.RolloutStatus_State  `protobuf:"varint,3,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
-	PausedFrom          v1.RolloutStatus_State  `protobuf:"varint,4,opt,name=paused_from,json=pausedFrom,proto3,enum=dona.v1.RolloutStatus_State" json:"paused_from,omitempty"` // PAUSED: where RESUME goes back to
-	StepIndex           uint32                  `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
-	StepStartedMs       int64                   `protobuf:"varint,6,opt,name=step_started_ms,json=stepStartedMs,proto3" json:"step_started_ms,omitempty"`               // store clock
-	StepStartedUnixMs   int64                   `protobuf:"varint,7,opt,name=step_started_unix_ms,json=stepStartedUnixMs,proto3" json:"step_started_unix_ms,omitempty"` // wall clock, to judge reports without a config version
-	WeightsVersion      uint64                  `protobuf:"varint,8,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`              // revision of the weights record that began the step
-	DwellMs             uint64                  `protobuf:"varint,9,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                                   // served in this step
-	LastTickMs          int64                   `protobuf:"varint,10,opt,name=last_tick_ms,json=lastTickMs,proto3" json:"last_tick_ms,omitempty"`
-	Reason              string                  `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`
-	CanaryGoneSinceMs   int64                   `protobuf:"varint,12,opt,name=canary_gone_since_ms,json=canaryGoneSinceMs,proto3" json:"canary_gone_since_ms,omitempty"` // store clock, when a tick first saw none; 0 = has a legal endpoint
-	Unverified          bool                    `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"`                                            // an operator promoted it without the evidence
-	CreatedMs           int64                   `protobuf:"varint,14,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	EndedMs             int64                   `protobuf:"varint,15,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	Analysis            []*v1.AnalysisResult    `protobuf:"bytes,16,rep,name=analysis,proto3" json:"analysis,omitempty"`                                    // the newest of this step for each query, in their order
-	CanaryRequests      uint64                  `protobuf:"varint,17,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"` // of the current or last step, as Step last saw them
-	CanaryErrors        uint64                  `protobuf:"varint,18,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
-	Transitions         uint64                  `protobuf:"varint,19,opt,name=transitions,proto3" json:"transitions,omitempty"`                                              // taken so far, the start included
-	CanaryGoneMs        uint64                  `protobuf:"varint,20,opt,name=canary_gone_ms,json=canaryGoneMs,proto3" json:"canary_gone_ms,omitempty"`                      // ticked without a legal canary endpoint, counted like dwell
-	AnalysisBeganMs     []int64                 `protobuf:"varint,21,rep,packed,name=analysis_began_ms,json=analysisBeganMs,proto3" json:"analysis_began_ms,omitempty"`      // store clock, of each analysis; 0 = nothing measured in this step
-	AnalysisState       [][]byte                `protobuf:"bytes,22,rep,name=analysis_state,json=analysisState,proto3" json:"analysis_state,omitempty"`                      // what the provider of each query gets back at its next call; empty = nothing, or too long to be kept
-	FirstWeightsVersion uint64                  `protobuf:"varint,23,opt,name=first_weights_version,json=firstWeightsVersion,proto3" json:"first_weights_version,omitempty"` // weights_version of the first step
-	StepsStartedMs      []int64                 `protobuf:"varint,24,rep,packed,name=steps_started_ms,json=stepsStartedMs,proto3" json:"steps_started_ms,omitempty"`         // store clock, by step
-	UnmeasuredMs        uint64                  `protobuf:"varint,25,opt,name=unmeasured_ms,json=unmeasuredMs,proto3" json:"unmeasured_ms,omitempty"`                        // part of dwell_ms that does not count toward the step duration
-	StalledMs           uint64                  `protobuf:"varint,26,opt,name=stalled_ms,json=stalledMs,proto3" json:"stalled_ms,omitempty"`                                 // time without progress in this step
-	AwaitingApproval    bool                    `protobuf:"varint,27,opt,name=awaiting_approval,json=awaitingApproval,proto3" json:"awaiting_approval,omitempty"`
-	Approved            bool                    `protobuf:"varint,28,opt,name=approved,proto3" json:"approved,omitempty"`
-	ControlSplit        bool                    `protobuf:"varint,29,opt,name=control_split,json=controlSplit,proto3" json:"control_split,omitempty"`      // the step runs at 50% to obtain a baseline from stable
-	Deferred            v1.RolloutStatus_State  `protobuf:"varint,30,opt,name=deferred,proto3,enum=dona.v1.RolloutStatus_State" json:"deferred,omitempty"` // ROLLED_BACK or ABORTED, once stable can serve
-	KeepSplit           bool                    `protobuf:"varint,31,opt,name=keep_split,json=keepSplit,proto3" json:"keep_split,omitempty"`               // deferred, and the step's weights remain in force
-	Crashes             uint32                  `protobuf:"varint,32,opt,name=crashes,proto3" json:"crashes,omitempty"`
-	QueryFailures       []*QueryFailures        `protobuf:"bytes,33,rep,name=query_failures,json=queryFailures,proto3" json:"query_failures,omitempty"`          // in this step, by query
-	StableRegions       []string                `protobuf:"bytes,34,rep,name=stable_regions,json=stableRegions,proto3" json:"stable_regions,omitempty"`          // where stable had endpoints at the start
-	FallbackVariant     string                  `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"`    // the canary of a deferred rollback that this rollout replaced
-	BuiltinChecks       []*v1.AnalysisResult    `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`          // as of the last tick, the gate last
-	Interrupted         bool                    `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                                  // no host was running for a while, and no recent canary call has been reported since
-	TimeUpMs            int64                   `protobuf:"varint,38,opt,name=time_up_ms,json=timeUpMs,proto3" json:"time_up_ms,omitempty"`                      // store clock, when a tick first found the step's duration served; 0 = not yet
-	CrashesSinceMs      int64                   `protobuf:"varint,39,opt,name=crashes_since_ms,json=crashesSinceMs,proto3" json:"crashes_since_ms,omitempty"`    // store clock, from when the canary's crashes count; 0 = created_ms
-	CapacityWaitMs      uint64                  `protobuf:"varint,40,opt,name=capacity_wait_ms,json=capacityWaitMs,proto3" json:"capacity_wait_ms,omitempty"`    // time ticked since a canary endpoint last arrived
-	CapacitySeen        uint32                  `protobuf:"varint,41,opt,name=capacity_seen,json=capacitySeen,proto3" json:"capacity_seen,omitempty"`            // most canary endpoints so far
-	CapacityWaived      bool                    `protobuf:"varint,42,opt,name=capacity_waived,json=capacityWaived,proto3" json:"capacity_waived,omitempty"`      // a step began without its capacity, and later ones do not wait
-	ReadyForTests       bool                    `protobuf:"varint,43,opt,name=ready_for_tests,json=readyForTests,proto3" json:"ready_for_tests,omitempty"`       // PENDING, and the canary has the capacity for its first step
-	VerifyAfterUnix     int64                   `protobuf:"varint,50,opt,name=verify_after_unix,json=verifyAfterUnix,proto3" json:"verify_after_unix,omitempty"` // wall clock of a rollback or abort that stable has not confirmed yet by serving requests
-	Reinstated          bool                    `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; the canary has its earlier share again
-	WithdrawnShare      uint32                  `protobuf:"varint,52,opt,name=withdrawn_share,json=withdrawnShare,proto3" json:"withdrawn_share,omitempty"`      // basis points that the rollback or abort took from the canary
-	Previous            *Rollout                `protobuf:"bytes,53,opt,name=previous,proto3" json:"previous,omitempty"`                                         // the preceding rollout, while it awaits verification
-	Draw                *CohortDraw             `protobuf:"bytes,54,opt,name=draw,proto3" json:"draw,omitempty"`
-	FullShareFailures   uint32                  `protobuf:"varint,55,opt,name=full_share_failures,json=fullShareFailures,proto3" json:"full_share_failures,omitempty"` // compare gate: times that the canary looked worse while it had no control group
-	Accepted            []string                `protobuf:"bytes,56,rep,name=accepted,proto3" json:"accepted,omitempty"`                                               // PROMOTED: the differences that had been accepted
-	PreflightWarnings   []string                `protobuf:"bytes,57,rep,name=preflight_warnings,json=preflightWarnings,proto3" json:"preflight_warnings,omitempty"`    // by query; empty = its backend responded
-	Difference          string                  `protobuf:"bytes,58,opt,name=difference,proto3" json:"difference,omitempty"`                                           // compare gate: what looked worse at the last tick
-	Usual               *Histogram              `protobuf:"bytes,59,opt,name=usual,proto3" json:"usual,omitempty"`                                                     // stable's calls before the rollout
-	Pause               *CanaryPause            `protobuf:"bytes,60,opt,name=pause,proto3" json:"pause,omitempty"`
-	BreachDifferences   []string                `protobuf:"bytes,61,rep,name=breach_differences,json=breachDifferences,proto3" json:"breach_differences,omitempty"` // that the breaching plugins named at the last tick
-	Declared            []string                `protobuf:"bytes,62,rep,name=declared,proto3" json:"declared,omitempty"`                                            // the accept list of the service's template at the start
-	Inherited           []string                `protobuf:"bytes,63,rep,name=inherited,proto3" json:"inherited,omitempty"`                                          // the accepted differences of the variants that the canary superseded
-	StableAccepted      []string                `protobuf:"bytes,64,rep,name=stable_accepted,json=stableAccepted,proto3" json:"stable_accepted,omitempty"`          // the differences with which stable was promoted
-	AllDifferences      []string                `protobuf:"bytes,65,rep,name=all_differences,json=allDifferences,proto3" json:"all_differences,omitempty"`          // after a breach: everything that was found, by route if possible
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	state                 protoimpl.MessageState   `protogen:"open.v1"`
+	Id                    string                   `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Spec                  *v1.StartRolloutRequest  `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
+	State                 v1.RolloutStatus_State   `protobuf:"varint,3,opt,name=state,proto3,enum=dona.v1.RolloutStatus_State" json:"state,omitempty"`
+	PausedFrom            v1.RolloutStatus_State   `protobuf:"varint,4,opt,name=paused_from,json=pausedFrom,proto3,enum=dona.v1.RolloutStatus_State" json:"paused_from,omitempty"` // PAUSED: where RESUME goes back to
+	StepIndex             uint32                   `protobuf:"varint,5,opt,name=step_index,json=stepIndex,proto3" json:"step_index,omitempty"`
+	StepStartedMs         int64                    `protobuf:"varint,6,opt,name=step_started_ms,json=stepStartedMs,proto3" json:"step_started_ms,omitempty"`               // store clock
+	StepStartedUnixMs     int64                    `protobuf:"varint,7,opt,name=step_started_unix_ms,json=stepStartedUnixMs,proto3" json:"step_started_unix_ms,omitempty"` // wall clock, to judge reports without a config version
+	WeightsVersion        uint64                   `protobuf:"varint,8,opt,name=weights_version,json=weightsVersion,proto3" json:"weights_version,omitempty"`              // revision of the weights record that began the step
+	DwellMs               uint64                   `protobuf:"varint,9,opt,name=dwell_ms,json=dwellMs,proto3" json:"dwell_ms,omitempty"`                                   // served in this step
+	LastTickMs            int64                    `protobuf:"varint,10,opt,name=last_tick_ms,json=lastTickMs,proto3" json:"last_tick_ms,omitempty"`
+	Reason                string                   `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`
+	CanaryGoneSinceMs     int64                    `protobuf:"varint,12,opt,name=canary_gone_since_ms,json=canaryGoneSinceMs,proto3" json:"canary_gone_since_ms,omitempty"` // store clock, when a tick first saw none; 0 = has a legal endpoint
+	Unverified            bool                     `protobuf:"varint,13,opt,name=unverified,proto3" json:"unverified,omitempty"`                                            // an operator promoted it without the evidence
+	CreatedMs             int64                    `protobuf:"varint,14,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	EndedMs               int64                    `protobuf:"varint,15,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
+	Analysis              []*v1.AnalysisResult     `protobuf:"bytes,16,rep,name=analysis,proto3" json:"analysis,omitempty"`                                    // the newest of this step for each query, in their order
+	CanaryRequests        uint64                   `protobuf:"varint,17,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"` // of the current or last step, as Step last saw them
+	CanaryErrors          uint64                   `protobuf:"varint,18,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
+	Transitions           uint64                   `protobuf:"varint,19,opt,name=transitions,proto3" json:"transitions,omitempty"`                                              // taken so far, the start included
+	CanaryGoneMs          uint64                   `protobuf:"varint,20,opt,name=canary_gone_ms,json=canaryGoneMs,proto3" json:"canary_gone_ms,omitempty"`                      // ticked without a legal canary endpoint, counted like dwell
+	AnalysisBeganMs       []int64                  `protobuf:"varint,21,rep,packed,name=analysis_began_ms,json=analysisBeganMs,proto3" json:"analysis_began_ms,omitempty"`      // store clock, of each analysis; 0 = nothing measured in this step
+	AnalysisState         [][]byte                 `protobuf:"bytes,22,rep,name=analysis_state,json=analysisState,proto3" json:"analysis_state,omitempty"`                      // what the provider of each query gets back at its next call; empty = nothing, or too long to be kept
+	FirstWeightsVersion   uint64                   `protobuf:"varint,23,opt,name=first_weights_version,json=firstWeightsVersion,proto3" json:"first_weights_version,omitempty"` // weights_version of the first step
+	StepsStartedMs        []int64                  `protobuf:"varint,24,rep,packed,name=steps_started_ms,json=stepsStartedMs,proto3" json:"steps_started_ms,omitempty"`         // store clock, by step
+	UnmeasuredMs          uint64                   `protobuf:"varint,25,opt,name=unmeasured_ms,json=unmeasuredMs,proto3" json:"unmeasured_ms,omitempty"`                        // part of dwell_ms that does not count toward the step duration
+	StalledMs             uint64                   `protobuf:"varint,26,opt,name=stalled_ms,json=stalledMs,proto3" json:"stalled_ms,omitempty"`                                 // time without progress in this step
+	AwaitingApproval      bool                     `protobuf:"varint,27,opt,name=awaiting_approval,json=awaitingApproval,proto3" json:"awaiting_approval,omitempty"`
+	Approved              bool                     `protobuf:"varint,28,opt,name=approved,proto3" json:"approved,omitempty"`
+	ControlSplit          bool                     `protobuf:"varint,29,opt,name=control_split,json=controlSplit,proto3" json:"control_split,omitempty"`      // the step runs at 50% to obtain a baseline from stable
+	Deferred              v1.RolloutStatus_State   `protobuf:"varint,30,opt,name=deferred,proto3,enum=dona.v1.RolloutStatus_State" json:"deferred,omitempty"` // ROLLED_BACK or ABORTED, once stable can serve
+	KeepSplit             bool                     `protobuf:"varint,31,opt,name=keep_split,json=keepSplit,proto3" json:"keep_split,omitempty"`               // deferred, and the step's weights remain in force
+	Crashes               uint32                   `protobuf:"varint,32,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	QueryFailures         []*QueryFailures         `protobuf:"bytes,33,rep,name=query_failures,json=queryFailures,proto3" json:"query_failures,omitempty"`          // in this step, by query
+	StableRegions         []string                 `protobuf:"bytes,34,rep,name=stable_regions,json=stableRegions,proto3" json:"stable_regions,omitempty"`          // where stable had endpoints at the start
+	FallbackVariant       string                   `protobuf:"bytes,35,opt,name=fallback_variant,json=fallbackVariant,proto3" json:"fallback_variant,omitempty"`    // the canary of a deferred rollback that this rollout replaced
+	BuiltinChecks         []*v1.AnalysisResult     `protobuf:"bytes,36,rep,name=builtin_checks,json=builtinChecks,proto3" json:"builtin_checks,omitempty"`          // as of the last tick, the gate last
+	Interrupted           bool                     `protobuf:"varint,37,opt,name=interrupted,proto3" json:"interrupted,omitempty"`                                  // no host was running for a while, and no recent canary call has been reported since
+	TimeUpMs              int64                    `protobuf:"varint,38,opt,name=time_up_ms,json=timeUpMs,proto3" json:"time_up_ms,omitempty"`                      // store clock, when a tick first found the step's duration served; 0 = not yet
+	CrashesSinceMs        int64                    `protobuf:"varint,39,opt,name=crashes_since_ms,json=crashesSinceMs,proto3" json:"crashes_since_ms,omitempty"`    // store clock, from when the canary's crashes count; 0 = created_ms
+	CapacityWaitMs        uint64                   `protobuf:"varint,40,opt,name=capacity_wait_ms,json=capacityWaitMs,proto3" json:"capacity_wait_ms,omitempty"`    // time ticked since a canary endpoint last arrived
+	CapacitySeen          uint32                   `protobuf:"varint,41,opt,name=capacity_seen,json=capacitySeen,proto3" json:"capacity_seen,omitempty"`            // most canary endpoints so far
+	CapacityWaived        bool                     `protobuf:"varint,42,opt,name=capacity_waived,json=capacityWaived,proto3" json:"capacity_waived,omitempty"`      // a step began without its capacity, and later ones do not wait
+	ReadyForTests         bool                     `protobuf:"varint,43,opt,name=ready_for_tests,json=readyForTests,proto3" json:"ready_for_tests,omitempty"`       // PENDING, and the canary has the capacity for its first step
+	VerifyAfterUnix       int64                    `protobuf:"varint,50,opt,name=verify_after_unix,json=verifyAfterUnix,proto3" json:"verify_after_unix,omitempty"` // wall clock of a rollback or abort that stable has not confirmed yet by serving requests
+	Reinstated            bool                     `protobuf:"varint,51,opt,name=reinstated,proto3" json:"reinstated,omitempty"`                                    // deferred after stable failed that verification; the canary has its earlier share again
+	WithdrawnShare        uint32                   `protobuf:"varint,52,opt,name=withdrawn_share,json=withdrawnShare,proto3" json:"withdrawn_share,omitempty"`      // basis points that the rollback or abort took from the canary
+	Previous              *Rollout                 `protobuf:"bytes,53,opt,name=previous,proto3" json:"previous,omitempty"`                                         // the preceding rollout, while it awaits verification
+	Draw                  *CohortDraw              `protobuf:"bytes,54,opt,name=draw,proto3" json:"draw,omitempty"`
+	FullShareFailures     uint32                   `protobuf:"varint,55,opt,name=full_share_failures,json=fullShareFailures,proto3" json:"full_share_failures,omitempty"` // compare gate: times that the canary looked worse while it had no control group
+	Accepted              []string                 `protobuf:"bytes,56,rep,name=accepted,proto3" json:"accepted,omitempty"`                                               // PROMOTED: the differences that had been accepted
+	PreflightWarnings     []string                 `protobuf:"bytes,57,rep,name=preflight_warnings,json=preflightWarnings,proto3" json:"preflight_warnings,omitempty"`    // by query; empty = its backend responded
+	Difference            string                   `protobuf:"bytes,58,opt,name=difference,proto3" json:"difference,omitempty"`                                           // compare gate: what looked worse at the last tick
+	Usual                 *Histogram               `protobuf:"bytes,59,opt,name=usual,proto3" json:"usual,omitempty"`                                                     // stable's calls before the rollout
+	Pause                 *CanaryPause             `protobuf:"bytes,60,opt,name=pause,proto3" json:"pause,omitempty"`
+	BreachDifferences     []string                 `protobuf:"bytes,61,rep,name=breach_differences,json=breachDifferences,proto3" json:"breach_differences,omitempty"`               // that the breaching plugins named at the last tick
+	Declared              []string                 `protobuf:"bytes,62,rep,name=declared,proto3" json:"declared,omitempty"`                                                          // the accept list of the service's template at the start
+	Inherited             []string                 `protobuf:"bytes,63,rep,name=inherited,proto3" json:"inherited,omitempty"`                                                        // the accepted differences of the variants that the canary superseded
+	StableAccepted        []string                 `protobuf:"bytes,64,rep,name=stable_accepted,json=stableAccepted,proto3" json:"stable_accepted,omitempty"`                        // the differences with which stable was promoted
+	AllDifferences        []string                 `protobuf:"bytes,65,rep,name=all_differences,json=allDifferences,proto3" json:"all_differences,omitempty"`                        // after a breach: everything that was found, by route if possible
+	AfterPromotion        *v1.AfterPromotionStatus `protobuf:"bytes,66,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`                        // how the checks after the promotion ended
+	AfterPromotionResults []*v1.AnalysisResult     `protobuf:"bytes,67,rep,name=after_promotion_results,json=afterPromotionResults,proto3" json:"after_promotion_results,omitempty"` // their last results
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Rollout) Reset() {
@@ -528,6 +530,20 @@ func (x *Rollout) GetStableAccepted() []string {
 func (x *Rollout) GetAllDifferences() []string {
 	if x != nil {
 		return x.AllDifferences
+	}
+	return nil
+}
+
+func (x *Rollout) GetAfterPromotion() *v1.AfterPromotionStatus {
+	if x != nil {
+		return x.AfterPromotion
+	}
+	return nil
+}
+
+func (x *Rollout) GetAfterPromotionResults() []*v1.AnalysisResult {
+	if x != nil {
+		return x.AfterPromotionResults
 	}
 	return nil
 }
@@ -2343,7 +2359,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xb8\x12\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xd1\x13\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2417,7 +2433,9 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\bdeclared\x18> \x03(\tR\bdeclared\x12\x1c\n" +
 	"\tinherited\x18? \x03(\tR\tinherited\x12'\n" +
 	"\x0fstable_accepted\x18@ \x03(\tR\x0estableAccepted\x12'\n" +
-	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\"\xbc\x01\n" +
+	"\x0fall_differences\x18A \x03(\tR\x0eallDifferences\x12F\n" +
+	"\x0fafter_promotion\x18B \x01(\v2\x1d.dona.v1.AfterPromotionStatusR\x0eafterPromotion\x12O\n" +
+	"\x17after_promotion_results\x18C \x03(\v2\x17.dona.v1.AnalysisResultR\x15afterPromotionResults\"\xbc\x01\n" +
 	"\vCanaryPause\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +
@@ -2613,38 +2631,39 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 
 var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_state_v1_rollout_proto_goTypes = []any{
-	(*Rollout)(nil),                // 0: state.v1.Rollout
-	(*CanaryPause)(nil),            // 1: state.v1.CanaryPause
-	(*QueryFailures)(nil),          // 2: state.v1.QueryFailures
-	(*OpenReports)(nil),            // 3: state.v1.OpenReports
-	(*OpenReport)(nil),             // 4: state.v1.OpenReport
-	(*StepCounts)(nil),             // 5: state.v1.StepCounts
-	(*RouteCounts)(nil),            // 6: state.v1.RouteCounts
-	(*VariantCounts)(nil),          // 7: state.v1.VariantCounts
-	(*CallerCounts)(nil),           // 8: state.v1.CallerCounts
-	(*Window)(nil),                 // 9: state.v1.Window
-	(*Observation)(nil),            // 10: state.v1.Observation
-	(*Bucket)(nil),                 // 11: state.v1.Bucket
-	(*Histogram)(nil),              // 12: state.v1.Histogram
-	(*QueryRun)(nil),               // 13: state.v1.QueryRun
-	(*QueryResult)(nil),            // 14: state.v1.QueryResult
-	(*StandbyTrial)(nil),           // 15: state.v1.StandbyTrial
-	(*BakeCalls)(nil),              // 16: state.v1.BakeCalls
-	(*UsedPage)(nil),               // 17: state.v1.UsedPage
-	(*BakeEvidence)(nil),           // 18: state.v1.BakeEvidence
-	(*PairRun)(nil),                // 19: state.v1.PairRun
-	(*RouteTurns)(nil),             // 20: state.v1.RouteTurns
-	(*StandbyTrial_Calls)(nil),     // 21: state.v1.StandbyTrial.Calls
-	(*v1.StartRolloutRequest)(nil), // 22: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),    // 23: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),      // 24: dona.v1.AnalysisResult
-	(*CohortDraw)(nil),             // 25: state.v1.CohortDraw
-	(*v1.OpenCalls)(nil),           // 26: dona.v1.OpenCalls
-	(v1.Verdict)(0),                // 27: dona.v1.Verdict
-	(*v11.ValueRange)(nil),         // 28: plugin.v1.ValueRange
-	(*v1.BakeSettings)(nil),        // 29: dona.v1.BakeSettings
-	(*ComparisonState)(nil),        // 30: state.v1.ComparisonState
-	(*v1.RouteOpinions)(nil),       // 31: dona.v1.RouteOpinions
+	(*Rollout)(nil),                 // 0: state.v1.Rollout
+	(*CanaryPause)(nil),             // 1: state.v1.CanaryPause
+	(*QueryFailures)(nil),           // 2: state.v1.QueryFailures
+	(*OpenReports)(nil),             // 3: state.v1.OpenReports
+	(*OpenReport)(nil),              // 4: state.v1.OpenReport
+	(*StepCounts)(nil),              // 5: state.v1.StepCounts
+	(*RouteCounts)(nil),             // 6: state.v1.RouteCounts
+	(*VariantCounts)(nil),           // 7: state.v1.VariantCounts
+	(*CallerCounts)(nil),            // 8: state.v1.CallerCounts
+	(*Window)(nil),                  // 9: state.v1.Window
+	(*Observation)(nil),             // 10: state.v1.Observation
+	(*Bucket)(nil),                  // 11: state.v1.Bucket
+	(*Histogram)(nil),               // 12: state.v1.Histogram
+	(*QueryRun)(nil),                // 13: state.v1.QueryRun
+	(*QueryResult)(nil),             // 14: state.v1.QueryResult
+	(*StandbyTrial)(nil),            // 15: state.v1.StandbyTrial
+	(*BakeCalls)(nil),               // 16: state.v1.BakeCalls
+	(*UsedPage)(nil),                // 17: state.v1.UsedPage
+	(*BakeEvidence)(nil),            // 18: state.v1.BakeEvidence
+	(*PairRun)(nil),                 // 19: state.v1.PairRun
+	(*RouteTurns)(nil),              // 20: state.v1.RouteTurns
+	(*StandbyTrial_Calls)(nil),      // 21: state.v1.StandbyTrial.Calls
+	(*v1.StartRolloutRequest)(nil),  // 22: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),     // 23: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),       // 24: dona.v1.AnalysisResult
+	(*CohortDraw)(nil),              // 25: state.v1.CohortDraw
+	(*v1.AfterPromotionStatus)(nil), // 26: dona.v1.AfterPromotionStatus
+	(*v1.OpenCalls)(nil),            // 27: dona.v1.OpenCalls
+	(v1.Verdict)(0),                 // 28: dona.v1.Verdict
+	(*v11.ValueRange)(nil),          // 29: plugin.v1.ValueRange
+	(*v1.BakeSettings)(nil),         // 30: dona.v1.BakeSettings
+	(*ComparisonState)(nil),         // 31: state.v1.ComparisonState
+	(*v1.RouteOpinions)(nil),        // 32: dona.v1.RouteOpinions
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
 	22, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
@@ -2658,42 +2677,44 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	25, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
 	12, // 9: state.v1.Rollout.usual:type_name -> state.v1.Histogram
 	1,  // 10: state.v1.Rollout.pause:type_name -> state.v1.CanaryPause
-	4,  // 11: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	26, // 12: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	12, // 13: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	12, // 14: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	12, // 15: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	12, // 16: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	12, // 17: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	8,  // 18: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	6,  // 19: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	7,  // 20: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	7,  // 21: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	11, // 22: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	12, // 23: state.v1.Window.earlier:type_name -> state.v1.Histogram
-	10, // 24: state.v1.Window.observations:type_name -> state.v1.Observation
-	12, // 25: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	14, // 26: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	27, // 27: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	28, // 28: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	21, // 29: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
-	21, // 30: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
-	17, // 31: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
-	18, // 32: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
-	29, // 33: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
-	22, // 34: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
-	17, // 35: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
-	17, // 36: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
-	30, // 37: state.v1.BakeEvidence.comparison:type_name -> state.v1.ComparisonState
-	19, // 38: state.v1.BakeEvidence.pairs:type_name -> state.v1.PairRun
-	20, // 39: state.v1.BakeEvidence.turns:type_name -> state.v1.RouteTurns
-	15, // 40: state.v1.BakeEvidence.rates:type_name -> state.v1.StandbyTrial
-	31, // 41: state.v1.PairRun.pairs:type_name -> dona.v1.RouteOpinions
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	26, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	24, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
+	4,  // 13: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	27, // 14: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	12, // 15: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	12, // 16: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	12, // 17: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	12, // 18: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	12, // 19: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	8,  // 20: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	6,  // 21: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	7,  // 22: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	7,  // 23: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	11, // 24: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	12, // 25: state.v1.Window.earlier:type_name -> state.v1.Histogram
+	10, // 26: state.v1.Window.observations:type_name -> state.v1.Observation
+	12, // 27: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	14, // 28: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	28, // 29: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	29, // 30: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	21, // 31: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
+	21, // 32: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
+	17, // 33: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	18, // 34: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	30, // 35: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	22, // 36: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 37: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	17, // 38: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	31, // 39: state.v1.BakeEvidence.comparison:type_name -> state.v1.ComparisonState
+	19, // 40: state.v1.BakeEvidence.pairs:type_name -> state.v1.PairRun
+	20, // 41: state.v1.BakeEvidence.turns:type_name -> state.v1.RouteTurns
+	15, // 42: state.v1.BakeEvidence.rates:type_name -> state.v1.StandbyTrial
+	32, // 43: state.v1.PairRun.pairs:type_name -> dona.v1.RouteOpinions
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }

@@ -74,7 +74,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -1084,6 +1084,8 @@ type VariantHistory struct {
 	Suspicions            *Suspicions                        `protobuf:"bytes,6,opt,name=suspicions,proto3" json:"suspicions,omitempty"`                                                       // set while the outcomes must be evaluated or deleted
 	BakeRollback          *BakeRollback                      `protobuf:"bytes,7,opt,name=bake_rollback,json=bakeRollback,proto3" json:"bake_rollback,omitempty"`
 	RegisteredInspect     bool                               `protobuf:"varint,8,opt,name=registered_inspect,json=registeredInspect,proto3" json:"registered_inspect,omitempty"` // from the latest endpoint that had the setting
+	PromotionWatch        *PromotionWatch                    `protobuf:"bytes,9,opt,name=promotion_watch,json=promotionWatch,proto3" json:"promotion_watch,omitempty"`
+	GateReplaced          bool                               `protobuf:"varint,10,opt,name=gate_replaced,json=gateReplaced,proto3" json:"gate_replaced,omitempty"` // a user's plugin took the place of dona-compare in the latest promotion
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -1174,6 +1176,254 @@ func (x *VariantHistory) GetRegisteredInspect() bool {
 	return false
 }
 
+func (x *VariantHistory) GetPromotionWatch() *PromotionWatch {
+	if x != nil {
+		return x.PromotionWatch
+	}
+	return nil
+}
+
+func (x *VariantHistory) GetGateReplaced() bool {
+	if x != nil {
+		return x.GateReplaced
+	}
+	return false
+}
+
+// The checks with after_promotion_seconds, while they run. Times are of the store's clock.
+// svc/<service>/promoted/<index> has the QueryRun of each.
+type PromotionWatch struct {
+	state          protoimpl.MessageState  `protogen:"open.v1"`
+	RolloutId      string                  `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`                   // of the promotion, or of the rollback once rolled_back_ms is set
+	Spec           *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`                                              // of the promotion
+	ServingSinceMs int64                   `protobuf:"varint,3,opt,name=serving_since_ms,json=servingSinceMs,proto3" json:"serving_since_ms,omitempty"` // since when the measured variant has had all traffic
+	Checks         []*WatchedCheck         `protobuf:"bytes,4,rep,name=checks,proto3" json:"checks,omitempty"`                                          // after a rollback, only the one that caused it
+	OnlyWarns      string                  `protobuf:"bytes,5,opt,name=only_warns,json=onlyWarns,proto3" json:"only_warns,omitempty"`                   // why no breach can roll back any more
+	RolledBackMs   int64                   `protobuf:"varint,6,opt,name=rolled_back_ms,json=rolledBackMs,proto3" json:"rolled_back_ms,omitempty"`       // since then, the restored variant is measured
+	Rejected       []*v1.AnalysisResult    `protobuf:"bytes,7,rep,name=rejected,proto3" json:"rejected,omitempty"`                                      // the results at that rollback
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PromotionWatch) Reset() {
+	*x = PromotionWatch{}
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotionWatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotionWatch) ProtoMessage() {}
+
+func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
+func (*PromotionWatch) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *PromotionWatch) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *PromotionWatch) GetSpec() *v1.StartRolloutRequest {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *PromotionWatch) GetServingSinceMs() int64 {
+	if x != nil {
+		return x.ServingSinceMs
+	}
+	return 0
+}
+
+func (x *PromotionWatch) GetChecks() []*WatchedCheck {
+	if x != nil {
+		return x.Checks
+	}
+	return nil
+}
+
+func (x *PromotionWatch) GetOnlyWarns() string {
+	if x != nil {
+		return x.OnlyWarns
+	}
+	return ""
+}
+
+func (x *PromotionWatch) GetRolledBackMs() int64 {
+	if x != nil {
+		return x.RolledBackMs
+	}
+	return 0
+}
+
+func (x *PromotionWatch) GetRejected() []*v1.AnalysisResult {
+	if x != nil {
+		return x.Rejected
+	}
+	return nil
+}
+
+type WatchedCheck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Query         uint32                 `protobuf:"varint,1,opt,name=query,proto3" json:"query,omitempty"`                             // its index in the spec
+	FromMs        int64                  `protobuf:"varint,2,opt,name=from_ms,json=fromMs,proto3" json:"from_ms,omitempty"`             // it is not measured before
+	UntilMs       int64                  `protobuf:"varint,3,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`          // the first pass from then on ends it
+	DeadlineMs    int64                  `protobuf:"varint,4,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"` // it ends then in any case
+	Ended         bool                   `protobuf:"varint,5,opt,name=ended,proto3" json:"ended,omitempty"`
+	Result        *v1.AnalysisResult     `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`                                   // the newest
+	DecidedMs     int64                  `protobuf:"varint,7,opt,name=decided_ms,json=decidedMs,proto3" json:"decided_ms,omitempty"`           // when its latest pass or breach was measured; at first, just before from_ms
+	Breaches      uint32                 `protobuf:"varint,8,opt,name=breaches,proto3" json:"breaches,omitempty"`                              // consecutive
+	Breach        string                 `protobuf:"bytes,9,opt,name=breach,proto3" json:"breach,omitempty"`                                   // the detail of the first one that failure_limit did not tolerate, until a pass
+	HasBreached   bool                   `protobuf:"varint,10,opt,name=has_breached,json=hasBreached,proto3" json:"has_breached,omitempty"`    // breach was set at some time
+	LacksData     bool                   `protobuf:"varint,11,opt,name=lacks_data,json=lacksData,proto3" json:"lacks_data,omitempty"`          // for long enough to raise an alarm
+	UnmeasuredMs  int64                  `protobuf:"varint,12,opt,name=unmeasured_ms,json=unmeasuredMs,proto3" json:"unmeasured_ms,omitempty"` // the sum of such periods that have ended
+	State         []byte                 `protobuf:"bytes,13,opt,name=state,proto3" json:"state,omitempty"`                                    // of the plugin, at the promotion
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchedCheck) Reset() {
+	*x = WatchedCheck{}
+	mi := &file_state_v1_service_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchedCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchedCheck) ProtoMessage() {}
+
+func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
+func (*WatchedCheck) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *WatchedCheck) GetQuery() uint32 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetFromMs() int64 {
+	if x != nil {
+		return x.FromMs
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *WatchedCheck) GetResult() *v1.AnalysisResult {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *WatchedCheck) GetDecidedMs() int64 {
+	if x != nil {
+		return x.DecidedMs
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetBreaches() uint32 {
+	if x != nil {
+		return x.Breaches
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetBreach() string {
+	if x != nil {
+		return x.Breach
+	}
+	return ""
+}
+
+func (x *WatchedCheck) GetHasBreached() bool {
+	if x != nil {
+		return x.HasBreached
+	}
+	return false
+}
+
+func (x *WatchedCheck) GetLacksData() bool {
+	if x != nil {
+		return x.LacksData
+	}
+	return false
+}
+
+func (x *WatchedCheck) GetUnmeasuredMs() int64 {
+	if x != nil {
+		return x.UnmeasuredMs
+	}
+	return 0
+}
+
+func (x *WatchedCheck) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
 // A promoted variant and its fallback. Snapshots depend on it; the evidence is in BakeCalls.
 type Bake struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1182,17 +1432,18 @@ type Bake struct {
 	Replaced        string                 `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`                                         // by that promotion; it is the fallback, unless it was unproven too
 	FallbackSinceMs int64                  `protobuf:"varint,4,opt,name=fallback_since_ms,json=fallbackSinceMs,proto3" json:"fallback_since_ms,omitempty"` // store clock
 	DeadlineMs      int64                  `protobuf:"varint,5,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
-	Unproven        string                 `protobuf:"bytes,6,opt,name=unproven,proto3" json:"unproven,omitempty"` // see dona.v1.BakeStatus
-	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`         // only hosts of 0.6.0 set it, and then give the fallback all traffic
-	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`  // the deadline passed before the variant was proven
-	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`    // an operator promoted the variant with PROMOTE_ALL
+	Unproven        string                 `protobuf:"bytes,6,opt,name=unproven,proto3" json:"unproven,omitempty"`                // see dona.v1.BakeStatus
+	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`                        // only hosts of 0.6.0 set it, and then give the fallback all traffic
+	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`                 // the deadline passed before the variant was proven
+	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`                   // an operator promoted the variant with PROMOTE_ALL
+	OwnGate         bool                   `protobuf:"varint,10,opt,name=own_gate,json=ownGate,proto3" json:"own_gate,omitempty"` // the comparison was advisory or replaced, so the host's evidence only warns
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1455,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1468,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -1283,6 +1534,13 @@ func (x *Bake) GetForced() bool {
 	return false
 }
 
+func (x *Bake) GetOwnGate() bool {
+	if x != nil {
+		return x.OwnGate
+	}
+	return false
+}
+
 type VariantRecord struct {
 	state              protoimpl.MessageState   `protogen:"open.v1"`
 	Variant            string                   `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
@@ -1311,7 +1569,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1581,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1594,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -1493,7 +1751,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1763,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1776,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -1573,7 +1831,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1843,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1856,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -1665,7 +1923,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1935,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1948,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -1733,7 +1991,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +2003,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +2016,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -1792,7 +2050,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1804,7 +2062,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1817,7 +2075,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -1839,7 +2097,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +2109,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +2122,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -1905,7 +2163,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2175,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2188,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -1952,7 +2210,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1964,7 +2222,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2235,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -2016,7 +2274,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2028,7 +2286,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2041,7 +2299,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Planning) GetHost() string {
@@ -2091,7 +2349,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2361,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2374,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -2151,7 +2409,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2421,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2434,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -2205,7 +2463,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2217,7 +2475,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2230,7 +2488,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -2407,7 +2665,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xd7\x04\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xbf\x05\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
@@ -2418,13 +2676,44 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"suspicions\x18\x06 \x01(\v2\x14.state.v1.SuspicionsR\n" +
 	"suspicions\x12;\n" +
 	"\rbake_rollback\x18\a \x01(\v2\x16.state.v1.BakeRollbackR\fbakeRollback\x12-\n" +
-	"\x12registered_inspect\x18\b \x01(\bR\x11registeredInspect\x1a9\n" +
+	"\x12registered_inspect\x18\b \x01(\bR\x11registeredInspect\x12A\n" +
+	"\x0fpromotion_watch\x18\t \x01(\v2\x18.state.v1.PromotionWatchR\x0epromotionWatch\x12#\n" +
+	"\rgate_replaced\x18\n" +
+	" \x01(\bR\fgateReplaced\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
 	"\fUpdatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x122\n" +
-	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xa3\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xb5\x02\n" +
+	"\x0ePromotionWatch\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x01 \x01(\tR\trolloutId\x120\n" +
+	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12(\n" +
+	"\x10serving_since_ms\x18\x03 \x01(\x03R\x0eservingSinceMs\x12.\n" +
+	"\x06checks\x18\x04 \x03(\v2\x16.state.v1.WatchedCheckR\x06checks\x12\x1d\n" +
+	"\n" +
+	"only_warns\x18\x05 \x01(\tR\tonlyWarns\x12$\n" +
+	"\x0erolled_back_ms\x18\x06 \x01(\x03R\frolledBackMs\x123\n" +
+	"\brejected\x18\a \x03(\v2\x17.dona.v1.AnalysisResultR\brejected\"\x90\x03\n" +
+	"\fWatchedCheck\x12\x14\n" +
+	"\x05query\x18\x01 \x01(\rR\x05query\x12\x17\n" +
+	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x19\n" +
+	"\buntil_ms\x18\x03 \x01(\x03R\auntilMs\x12\x1f\n" +
+	"\vdeadline_ms\x18\x04 \x01(\x03R\n" +
+	"deadlineMs\x12\x14\n" +
+	"\x05ended\x18\x05 \x01(\bR\x05ended\x12/\n" +
+	"\x06result\x18\x06 \x01(\v2\x17.dona.v1.AnalysisResultR\x06result\x12\x1d\n" +
+	"\n" +
+	"decided_ms\x18\a \x01(\x03R\tdecidedMs\x12\x1a\n" +
+	"\bbreaches\x18\b \x01(\rR\bbreaches\x12\x16\n" +
+	"\x06breach\x18\t \x01(\tR\x06breach\x12!\n" +
+	"\fhas_breached\x18\n" +
+	" \x01(\bR\vhasBreached\x12\x1d\n" +
+	"\n" +
+	"lacks_data\x18\v \x01(\bR\tlacksData\x12#\n" +
+	"\runmeasured_ms\x18\f \x01(\x03R\funmeasuredMs\x12\x14\n" +
+	"\x05state\x18\r \x01(\fR\x05state\"\xbe\x02\n" +
 	"\x04Bake\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x12\x1d\n" +
 	"\n" +
@@ -2436,7 +2725,9 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bunproven\x18\x06 \x01(\tR\bunproven\x12\x12\n" +
 	"\x04turn\x18\a \x01(\tR\x04turn\x12\x18\n" +
 	"\aexpired\x18\b \x01(\bR\aexpired\x12\x16\n" +
-	"\x06forced\x18\t \x01(\bR\x06forced\"\xa3\x06\n" +
+	"\x06forced\x18\t \x01(\bR\x06forced\x12\x19\n" +
+	"\bown_gate\x18\n" +
+	" \x01(\bR\aownGate\"\xa3\x06\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2552,7 +2843,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -2569,86 +2860,95 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*Crashes)(nil),                // 12: state.v1.Crashes
 	(*Crash)(nil),                  // 13: state.v1.Crash
 	(*VariantHistory)(nil),         // 14: state.v1.VariantHistory
-	(*Bake)(nil),                   // 15: state.v1.Bake
-	(*VariantRecord)(nil),          // 16: state.v1.VariantRecord
-	(*FlagState)(nil),              // 17: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 18: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 19: state.v1.FlagDefinition
-	(*Weights)(nil),                // 20: state.v1.Weights
-	(*Quarantine)(nil),             // 21: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 22: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 23: state.v1.Policy
-	(*PlanState)(nil),              // 24: state.v1.PlanState
-	(*Planning)(nil),               // 25: state.v1.Planning
-	(*CallerLog)(nil),              // 26: state.v1.CallerLog
-	(*Watchers)(nil),               // 27: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 28: state.v1.WatcherGroup
-	nil,                            // 29: state.v1.EndpointState.LabelsEntry
-	nil,                            // 30: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 31: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 32: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 33: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 34: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 35: dona.v1.Endpoint
-	(*Suspicions)(nil),             // 36: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 37: state.v1.BakeRollback
-	(*v1.BakeSettings)(nil),        // 38: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 39: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 40: state.v1.Leftovers
-	(*Histogram)(nil),              // 41: state.v1.Histogram
-	(*v1.FlagRule)(nil),            // 42: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 43: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 44: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 45: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 46: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 47: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 48: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 49: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 50: dona.v1.SyncVariantsRequest
+	(*PromotionWatch)(nil),         // 15: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 16: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 17: state.v1.Bake
+	(*VariantRecord)(nil),          // 18: state.v1.VariantRecord
+	(*FlagState)(nil),              // 19: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 20: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 21: state.v1.FlagDefinition
+	(*Weights)(nil),                // 22: state.v1.Weights
+	(*Quarantine)(nil),             // 23: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 24: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 25: state.v1.Policy
+	(*PlanState)(nil),              // 26: state.v1.PlanState
+	(*Planning)(nil),               // 27: state.v1.Planning
+	(*CallerLog)(nil),              // 28: state.v1.CallerLog
+	(*Watchers)(nil),               // 29: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 30: state.v1.WatcherGroup
+	nil,                            // 31: state.v1.EndpointState.LabelsEntry
+	nil,                            // 32: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 33: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 34: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 35: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 36: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 37: dona.v1.Endpoint
+	(*Suspicions)(nil),             // 38: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 39: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 40: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 41: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 42: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 43: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 44: state.v1.Leftovers
+	(*Histogram)(nil),              // 45: state.v1.Histogram
+	(*v1.FlagRule)(nil),            // 46: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 47: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 48: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 49: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 50: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 51: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 52: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 53: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 54: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	34, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	35, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	29, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	36, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	37, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	31, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	30, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	35, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	32, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	37, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	16, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	31, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	32, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	15, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	36, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	37, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	38, // 16: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 17: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	39, // 18: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	40, // 19: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	41, // 20: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	42, // 21: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	43, // 22: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	19, // 23: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	19, // 24: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	42, // 25: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	43, // 26: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	44, // 27: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	22, // 28: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	45, // 29: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	46, // 30: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	47, // 31: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	48, // 32: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	49, // 33: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	28, // 34: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	33, // 35: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	50, // 36: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	18, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	33, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	34, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	17, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	38, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	39, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	15, // 16: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	40, // 17: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	16, // 18: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	41, // 19: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	41, // 20: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	42, // 21: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 22: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	43, // 23: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	44, // 24: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	45, // 25: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	46, // 26: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	47, // 27: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	21, // 28: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	21, // 29: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	46, // 30: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	47, // 31: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	48, // 32: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	24, // 33: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	49, // 34: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	50, // 35: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	51, // 36: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	52, // 37: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	53, // 38: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	30, // 39: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	35, // 40: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	54, // 41: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2659,14 +2959,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_delivery_proto_init()
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
-	file_state_v1_service_proto_msgTypes[18].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

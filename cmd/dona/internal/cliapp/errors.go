@@ -211,6 +211,8 @@ var flagOfField = map[string]string{
 	"routes[].method":                  "route",
 	"routes[].path_prefix":             "route",
 	"analysis[].skip_steps":            "skip-steps",
+
+	"analysis[].after_promotion_seconds": "after-promotion",
 }
 
 func init() {

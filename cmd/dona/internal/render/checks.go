@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,7 +22,7 @@ func applicableChecks(st *donav1.RolloutStatus) []*donav1.AnalysisResult {
 			return testedNothing(a) || failedAfterPromotion(st)
 		}
 		inStep := begun(st) && !Ended(st.GetState())
-		return !inStep && notMeasured.MatchString(a.GetDetail())
+		return !inStep && !a.GetAfterPromotion() && notMeasured.MatchString(a.GetDetail())
 	})
 }
 
@@ -55,7 +56,26 @@ func checkDetail(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
 	if a.GetDetail() == "stale: measured in another step" {
 		return "not measured in this step yet"
 	}
-	return withoutAcceptAdvice(st, a.GetDetail())
+	return withoutAcceptAdvice(st, a.GetDetail()) + resultAge(st, a, time.Now())
+}
+
+// currentFor is how long a result that is no longer being measured is shown without its age.
+const currentFor = 5 * time.Second
+
+// resultAge marks the results of a rollout that has ended.
+func resultAge(st *donav1.RolloutStatus, a *donav1.AnalysisResult, now time.Time) string {
+	age := now.Sub(time.Unix(cmp.Or(a.GetCheckedUnix(), st.GetEndedUnix()), 0)).Truncate(time.Second)
+	switch {
+	case st.GetEndedUnix() == 0:
+		return ""
+	case a.GetAfterPromotion() && age < currentFor:
+		return " [after the promotion]"
+	case a.GetAfterPromotion():
+		return fmt.Sprintf(" [after the promotion, measured %s ago]", age)
+	case age < currentFor:
+		return ""
+	}
+	return fmt.Sprintf(" [measured %s ago]", age)
 }
 
 func (s Style) checks(st *donav1.RolloutStatus) []string {

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/encoding/prototext"
 
@@ -40,4 +42,28 @@ func TestStatusAndReportShowApplicableChecks(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestResultsOfAnEndedRolloutShowTheirAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ago := func(d time.Duration) int64 { return time.Now().Add(-d).Unix() }
+		const pass = donav1.Verdict_VERDICT_PASS
+		st := &donav1.RolloutStatus{
+			State: donav1.RolloutStatus_STATE_PROMOTED, EndedUnix: ago(time.Hour),
+			AfterPromotion: &donav1.AfterPromotionStatus{Summary: "orders checks v2"},
+			Analysis: []*donav1.AnalysisResult{
+				{Name: "lag", Verdict: pass, Detail: "low", CheckedUnix: ago(time.Hour + time.Second)},
+				{Name: "orders", Verdict: pass, Detail: "many", CheckedUnix: ago(30 * time.Second), AfterPromotion: true},
+				{Name: "built-in gate", Verdict: pass, Detail: "no errors"},
+			},
+		}
+		for _, lines := range [][]string{Style{}.Block(Rollout{Status: st}), Style{}.RolloutReport(&donav1.RolloutDetail{Status: st})} {
+			text := strings.Join(lines, "\n")
+			for _, want := range []string{"low [measured 1h0m1s ago]", "many [after the promotion, measured 30s ago]", "no errors [measured 1h0m0s ago]", "orders checks v2"} {
+				if !strings.Contains(text, want) {
+					t.Errorf("%q is missing from:\n%s", want, text)
+				}
+			}
+		}
+	})
 }

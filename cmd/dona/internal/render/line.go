@@ -35,7 +35,7 @@ func timeLeft(st *donav1.RolloutStatus) string {
 func untimedLine(r Rollout) string {
 	parts := []string{Clean(r.Status.GetService()) + " " + Brief(r), extraReason(r.Status), attention(r.Status)}
 	if Ended(r.Status.GetState()) {
-		parts = append(parts, Clean(r.Status.GetBake().GetSummary()))
+		parts = append(parts, Clean(r.Status.GetBake().GetSummary()), Clean(r.Status.GetAfterPromotion().GetSummary()))
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }

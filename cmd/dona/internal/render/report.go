@@ -77,6 +77,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	for _, warning := range st.GetWarnings() {
 		r.fact("Warning", quote(warning))
 	}
+	r.fact("After promotion", quote(st.GetAfterPromotion().GetSummary()))
 	r.fact("Difference", quote(st.GetDifference()))
 	r.fact("Not compared", quote(strings.Join(d.GetComparison().GetAccepted(), ", ")))
 	r.fact("Rollout", quote(st.GetId()))

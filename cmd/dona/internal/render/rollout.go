@@ -124,6 +124,9 @@ func (s Style) Block(r Rollout) []string {
 	if bake := st.GetBake(); bake != nil {
 		out = append(out, "  bake     "+Clean(bake.GetSummary()))
 	}
+	if after := st.GetAfterPromotion(); after != nil {
+		out = append(out, "  after promotion  "+Clean(after.GetSummary()))
+	}
 	if notice := attention(st); notice != "" {
 		out = append(out, "  warning  "+s.Warn(notice))
 	}

@@ -86,4 +86,5 @@ func TestPluginOverridesTheBuiltInComparison(t *testing.T) {
 	s.expectFailure(start+"v2", "the override saw failures")
 	s.sh(start + "v3")
 	s.expectVerifiedPromotion()
+	s.untilPrinted("your dona-compare plugin reported: ", "dona rollout report web | grep Reason")
 }

@@ -201,7 +201,7 @@ var fileTerms = strings.NewReplacer("max_latency_ms", "max_latency", "max_error_
 var renamed = map[string]string{
 	"rule": "", "info": "", "targeting": "match", "prerequisites": "require", "default_variant": "default", "rollout_variant": "variant",
 	"strategy": "plugin", "strategy_config": "config", "probe": "plugin", "probe_config": "config", "hold_new_variants": "",
-	"basis_points": "percent", "interval_seconds": "interval", "initial_delay_seconds": "initial_delay",
+	"basis_points": "percent", "interval_seconds": "interval", "initial_delay_seconds": "initial_delay", "after_promotion_seconds": "after_promotion",
 	"no_max_value": "", "canary_variant": "", "stable_variant": "the stable variant",
 }
 

@@ -46,6 +46,9 @@ func (p *plan) lintChecks() {
 		if advice := querylint.DelayWarning(q); advice != "" {
 			p.warn("%s", advice)
 		}
+		if advice := querylint.AfterPromotionWarning(q); advice != "" {
+			p.warn("%s", advice)
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/config/strict"
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
@@ -238,6 +239,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, maxStep), "Time before the first measurement."},
 		{"failure_limit", count(&q.FailureLimit), "Breaching measurements tolerated per step."},
 		{"skip_steps", count(&q.SkipSteps), "Leading steps in which the check does not apply."},
+		{"after_promotion", secondsOrZero(&q.AfterPromotionSeconds, afterpromotion.MaxDuration), "How long the check keeps running after the promotion. The old version is kept at least as long, and a breach rolls back."},
 		{"when", enum(&q.When, "continuous", "each-step", "before-traffic").with(notNull), "Run the check repeatedly (default), once in each step, or once before any traffic."},
 		{"advisory", boolean(&q.Advisory), "Record the result without affecting the rollout. For the compare gate, list {name: " + comparison.CheckName + ", provider: " + comparison.Provider + ", advisory: true}."},
 	}).then(func(v strict.Value) {

@@ -23,14 +23,14 @@ const (
 --success-status 503 --max-crashes 0 --hang-after 5s --progress-deadline 1h --abort-on-deadline --reshuffle
 --query p99=up --prometheus http://prometheus.invalid --provider p99=prometheus --provider-config p99={"a":1}
 --min p99=1 --max p99=2 --query-timeout p99=250ms --query-interval p99=10s --query-delay p99=45s --initial-delay p99=20s
---failure-limit p99=3 --skip-steps p99=1 --advisory p99 --provider smoke=exec --when smoke=before-traffic --query-timeout smoke=30m
+--failure-limit p99=3 --skip-steps p99=1 --after-promotion p99=2h --advisory p99 --provider smoke=exec --when smoke=before-traffic --query-timeout smoke=30m
 --warmup 1m --route pay=post/checkout/ --route all=/ --min-capacity 50% --standby 0s --evidence-wait 2m
 --rehearse --rehearse-path /about,https://example.com/ --rehearse-exclude /jobs --explore links`
 	allKeys = `steps: [{percent: 0.5, duration: 2m, approve: true}, 10, 100], step: 1m, gate: sequential, max_error: 1.25, min_requests: 7,
 max_latency: 300ms, max_latency_ratio: 1.5, latency_percentile: 99, compare_stable: true, failure_statuses: [404, 429],
 success_statuses: [503], max_crashes: 0, hang_after: 5s, progress_deadline: 1h, abort_on_deadline: true, reshuffle: true,
 analysis: [{name: p99, query: up, prometheus_url: "http://prometheus.invalid", provider: prometheus, config: {a: 1},
-min: 1, max: 2, timeout: 250ms, interval: 10s, delay: 45s, initial_delay: 20s, failure_limit: 3, skip_steps: 1, advisory: true},
+min: 1, max: 2, timeout: 250ms, interval: 10s, delay: 45s, initial_delay: 20s, failure_limit: 3, skip_steps: 1, after_promotion: 2h, advisory: true},
 {name: smoke, provider: exec, when: before-traffic, timeout: 30m}],
 warmup: 1m, routes: [pay=POST /checkout, all=/], min_capacity: 50, standby: 0s, evidence_wait: 2m,
 rehearse: true, rehearse_paths: [/about, "https://example.com/"], rehearse_exclude: [/jobs], explore: links`

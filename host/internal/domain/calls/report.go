@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
@@ -53,7 +54,8 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	spec := r.Record.GetSpec()
 	promoted := rollouts.Promoted(r.Record) && !b.Abandoned
 	hasStandby := spec.GetAuto() || spec.GetStandbySeconds() > 0
-	watched := promoted && hasStandby || r.Record.GetVerifyAfterUnix() != 0
+	evaluated := hasStandby || afterpromotion.Selected(spec)
+	watched := promoted && evaluated || r.Record.GetVerifyAfterUnix() != 0
 	if r.Running || watched {
 		b.statuses = StatusesOf(spec)
 	}

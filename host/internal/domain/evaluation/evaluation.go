@@ -179,6 +179,7 @@ func (o *operation) addDryRun(ctx context.Context, in input) {
 	}
 	o.warn(querylint.CheckWarning(q))
 	o.warn(querylint.DelayWarning(q))
+	o.warn(querylint.AfterPromotionWarning(q))
 	skipped := o.requireNamed(q)
 	switch {
 	case req.CanaryVariant == "":

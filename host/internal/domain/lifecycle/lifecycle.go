@@ -37,6 +37,9 @@ const AwaitsReplicas = "the store's replicas have not confirmed the decision"
 // AwaitsVisitors is the reason that the fallback of a bake outlasts its standby time.
 const AwaitsVisitors = "it is the fallback until visitors have used its successor"
 
+// AwaitsChecks is the reason that a variant outlasts its standby time because of after_promotion.
+const AwaitsChecks = "the checks of its successor are still running"
+
 // Variant is the current evidence about one variant.
 type Variant struct {
 	Name  string
@@ -53,6 +56,7 @@ type Variant struct {
 	MinCapacityPercent int      // of its endpoints, required of its successors
 	Fallback           bool     // a rollout may still give it the traffic
 	Protects           bool     // its successor is not proven yet, or has a route that looks worse
+	Checked            bool     // a check of its successor is still running
 	Rolling            bool     // it serves until a rolling update has replaced its endpoints
 	ForcedOut          bool     // an operator gave it a weight of 0
 	Flags              []string // that route to it
@@ -113,6 +117,8 @@ func (s Service) blocker(v Variant, due bool) string {
 		return reason
 	}
 	switch {
+	case retiresNow && v.Checked:
+		return AwaitsChecks
 	case retiresNow && v.Protects:
 		return AwaitsVisitors
 	case retiresNow && len(v.Flags) > 0:

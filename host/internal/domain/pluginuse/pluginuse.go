@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/service"
@@ -26,7 +27,8 @@ import (
 const batchSize = 200
 
 // Find returns each distinct configuration of a plugin in policies, rollout templates, live
-// rollouts and deployments, and the pool. An instance's ID describes its first use. The kind
+// rollouts and deployments, checks after a promotion, and the pool.
+// An instance's ID describes its first use. The kind
 // "command" selects a command of the exec plugins. An unreadable record is an error.
 func Find(ctx context.Context, st store.Store, id plugins.ID) ([]plugins.Instance, error) {
 	f, err := search(ctx, st, id)
@@ -56,7 +58,7 @@ func search(ctx context.Context, st store.Store, id plugins.ID) (*finder, error)
 		err = st.View(ctx, func(tx store.ReadTx) error {
 			var keys []string
 			for _, name := range batch {
-				keys = append(keys, key(name, "policy"), key(name, "template"), key(name, "rollout"), key(name, "delivery"))
+				keys = append(keys, key(name, "policy"), key(name, "template"), key(name, "rollout"), key(name, "delivery"), key(name, "variants"))
 			}
 			_, err := tx.GetMany(keys...) // one round trip
 			for _, name := range batch {
@@ -100,12 +102,14 @@ func (f *finder) service(tx store.ReadTx, name string) (err error) {
 		policy     statev1.Policy
 		template   donav1.StartRolloutRequest
 		current    statev1.Rollout
+		history    statev1.VariantHistory
 		delivery   statev1.Delivery
 		deployment statev1.DeploymentState
 	)
 	load("policy", &policy)
 	load("template", &template)
 	load("rollout", &current)
+	err = cmp.Or(err, rollouts.LoadOptional(tx, key(name, "variants"), &history))
 	if load("delivery", &delivery); delivery.LiveDeployment != "" {
 		load("deployment/"+delivery.LiveDeployment, &deployment)
 	}
@@ -117,6 +121,11 @@ func (f *finder) service(tx store.ReadTx, name string) (err error) {
 	f.add(plugins.KindProbe, p.GetProbe(), p.GetProbeConfig(), "policy of service "+name, "")
 	if rollout.Phase(current.State).Live() {
 		f.queries(current.Spec, "rollout", name)
+	}
+	if watch := history.PromotionWatch; watch != nil {
+		running := proto.CloneOf(watch.Spec)
+		running.Analysis = slices.DeleteFunc(running.Analysis, func(q *donav1.AnalysisQuery) bool { return q.AfterPromotionSeconds == 0 })
+		f.queries(running, "promoted rollout", name)
 	}
 	f.queries(&template, "rollout template", name)
 	f.queries(deployment.Spec.GetCanary(), "deployment", name)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/state/bakes"
@@ -141,6 +142,9 @@ func (m *Manager) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRe
 	}
 	if v.Rolling && req.GetBakeSeconds() > 0 {
 		return block("bake %s", bakes.NoOldVersion)
+	}
+	if v.Rolling && afterpromotion.Selected(req) {
+		return block("after_promotion %s", bakes.NoOldVersion)
 	}
 	if seconds := bakes.Seconds(req, l.VariantHistory); seconds > 0 && !v.Rolling {
 		req.BakeSeconds = &seconds

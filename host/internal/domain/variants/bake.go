@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -33,6 +34,7 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error 
 		Accepted: r.Accepted, SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
 	}
 	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: forced}
+	b.OwnGate = l.GateReplaced || comparison.SelectedAsAdvisory(spec)
 	// With daily releases, one rarely used route would otherwise keep the same fallback for weeks.
 	mostlyUsed := 2*len(record.Evidence.GetUnused()) <= len(record.Evidence.GetUsual())
 	outdated := mostlyUsed && now-l.Bake.GetFallbackSinceMs() >= duration
@@ -149,6 +151,8 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 		protection = "its fallback " + fallback + " is not running, so a fault only raises an alarm"
 	case b.Forced:
 		protection += "; an operator promoted " + variant + ", so a fault only raises an alarm"
+	case b.OwnGate:
+		protection += "; your own check decides, so a fault that the host finds only raises an alarm"
 	}
 	return &donav1.BakeStatus{Variant: variant, Fallback: fallback, Unproven: b.Unproven, DeadlineUnix: b.DeadlineMs / 1000, Summary: state + "; " + protection}, err
 }

@@ -133,6 +133,7 @@ func (h history) serve(variants []string) {
 type Ending struct {
 	WasDeferred  bool    // it completes a deferred rollback or abort
 	Forced       bool    // an operator has skipped the remaining steps
+	GateReplaced bool    // a user's plugin has taken the place of dona-compare
 	FailureLimit float64 // for watching the variant that wins; see verdict.Plan.FailureLimit
 }
 
@@ -161,6 +162,9 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		canary := h.choose(spec.GetCanaryVariant())
 		if outcome != noOutcome && comparison.Selected(spec) {
 			h.endTests(outcome == promoted)
+		}
+		if outcome == promoted {
+			h.GateReplaced = end.GateReplaced && comparison.Selected(spec)
 		}
 		stable.Outcome, stable.Served = promoted, served
 		canary.Outcome, canary.RolloutId = outcome, r.GetId()
@@ -196,7 +200,10 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 	if err != nil {
 		return err
 	}
-	return m.startBake(tx, r, end.Forced)
+	if err := m.startBake(tx, r, end.Forced); err != nil {
+		return err
+	}
+	return m.startWatch(tx, r, end.Forced)
 }
 
 // Queue makes a variant wait for an automatic rollout.

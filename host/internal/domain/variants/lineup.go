@@ -93,7 +93,7 @@ func (l *lineup) standbyWeight() *donav1.VariantWeight {
 // mayBeReinstated reports whether a variant's rollback or abort is still being verified.
 func (l *lineup) mayBeReinstated(variant string) bool {
 	afterBake := l.BakeRollback.GetRejected() == variant && l.BakeRollback.GetAlarm() == ""
-	return afterBake || rollouts.AwaitingVerification(l.rollout).GetSpec().GetCanaryVariant() == variant
+	return afterBake || l.keptAfterCheckRollback(variant) || rollouts.AwaitingVerification(l.rollout).GetSpec().GetCanaryVariant() == variant
 }
 
 // onStandby reports whether a variant served until it was replaced, and is not retired yet.

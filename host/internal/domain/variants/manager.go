@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -55,10 +56,12 @@ type Rollouts interface {
 	Approve(tx store.Tx, actor, service, reason string) error
 	Lift(tx store.Tx, actor, service, variant, reason string) error
 	Accept(tx store.Tx, actor string, req *donav1.ControlRolloutRequest) error
-	// RollBackTo returns the traffic to an earlier variant because of a difference, and returns the
+	// RollBackTo returns the traffic to an earlier variant because of a breach, and returns the
 	// record of that rollback. It does nothing if that variant could not take all traffic.
-	RollBackTo(tx store.Tx, service, variant string, plan Return, reason, difference string) (*statev1.Rollout, error)
+	RollBackTo(tx store.Tx, service, variant string, plan Return, breach Breach) (*statev1.Rollout, error)
 
+	// ResultsAfterPromotion evaluates the newest result of each check.
+	ResultsAfterPromotion(tx store.ReadTx, w afterpromotion.Watch) ([]afterpromotion.Result, error)
 	CheckAccept(req *donav1.ControlRolloutRequest) error
 	StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error)
 }

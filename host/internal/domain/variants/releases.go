@@ -81,7 +81,9 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 		if l.eligible[r.reads] == 0 {
 			r.reads = r.writes
 		}
-		if !mayMove && r.phase != inSteps || comparison.SelectedAsAdvisory(r.Spec) {
+		// During the steps, a replacement of the gate's plugin gets the proofs and decides about them.
+		mayRollBack := mayMove && !l.GateReplaced
+		if !mayRollBack && r.phase != inSteps || comparison.SelectedAsAdvisory(r.Spec) {
 			r.reads, r.writes = "", ""
 		}
 		all[i] = r

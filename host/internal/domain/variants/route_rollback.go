@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/text"
@@ -19,31 +20,45 @@ import (
 // the rejected version keeps running after a rollback, and the two change roles. If the old one proves
 // worse, the traffic returns, and nothing further is automatic.
 
-// rollBack takes the traffic from a promoted variant that has proved worse. It returns nil if the
-// other variant cannot serve.
-func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, f judge.Finding, durability store.Durability) (*statev1.Rollout, error) {
-	if durability != store.Hard {
-		return nil, rollouts.ErrNeedsDurable
-	}
-	to := r.wayBack()
+// A Breach is the cause of a rollback after a promotion.
+type Breach struct {
+	Reason string
+	// For a finding of package judge:
+	Difference, subject string
+	// For a check:
+	Watch afterpromotion.Watch
+	Check *statev1.WatchedCheck
+}
+
+// breach describes a finding that is proven.
+func (r release) breach(f judge.Finding) Breach {
 	when := map[phase]string{inStandby: "after its promotion, ", inBake: "after the promotion, ", afterRollback: "after the rollback, "}
 	control := r.reads
 	if !f.HasReads() {
 		control = r.writes
 	}
-	reason := text.Line(when[r.phase] + f.Describe(r.Variant, control))
+	return Breach{Reason: text.Line(when[r.phase] + f.Describe(r.Variant, control)), Difference: f.Difference(), subject: f.Subject()}
+}
+
+// rollBack takes the traffic from a promoted variant that has proved worse. It returns nil if the
+// other variant cannot serve.
+func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, breach Breach, durability store.Durability) (*statev1.Rollout, error) {
+	if durability != store.Hard {
+		return nil, rollouts.ErrNeedsDurable
+	}
+	to := r.wayBack()
 	var plan Return
 	var err error
 	if r.phase == afterRollback {
 		plan = Return{From: r.Variant, Supersede: l.rollingOut()}
-		err = m.Rollouts.Lift(tx, m.Actor, l.service, to, reason)
+		err = m.Rollouts.Lift(tx, m.Actor, l.service, to, breach.Reason)
 	} else {
 		plan, err = m.PlanReturn(tx, l.service, to)
 	}
 	if err != nil {
 		return nil, err
 	}
-	rolledBack, err := m.Rollouts.RollBackTo(tx, l.service, to, plan, reason, f.Difference())
+	rolledBack, err := m.Rollouts.RollBackTo(tx, l.service, to, plan, breach)
 	if err != nil || rolledBack == nil {
 		return nil, err
 	}
@@ -62,7 +77,7 @@ func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, f judge.Finding, d
 			}
 		case afterRollback:
 			h.Bake = nil
-			h.BakeRollback.Alarm = fmt.Sprintf("%s was rolled back, but serves again because %s failed on %s; both versions have a fault, so release a fix", to, f.Subject(), r.Variant)
+			h.BakeRollback.Alarm = fmt.Sprintf("%s was rolled back, but serves again because %s failed on %s; both versions have a fault, so release a fix", to, breach.subject, r.Variant)
 		default:
 		}
 	})

@@ -28,9 +28,9 @@ const (
 )
 
 // watchRoutes acts on the findings of package judge. It rolls back a promoted variant on a proof, and
-// otherwise puts the tests and warnings in l's history. During the steps, a proof reaches the rollout
-// through the gate's plugin instead, which a user may have replaced.
-func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durability) (*statev1.Rollout, error) {
+// otherwise puts the tests and warnings in l's history, after the given ones. During the steps, a
+// proof reaches the rollout through the gate's plugin instead, which a user may have replaced.
+func (m *Manager) watchRoutes(tx store.Tx, l *lineup, warnings []string, durability store.Durability) (*statev1.Rollout, error) {
 	l.expireBakeRollback(tx.Now())
 	bake, bakeErr := m.followBake(tx, l)
 	releases, releasesErr := m.releases(tx, l, bake.GetEvidence())
@@ -39,7 +39,7 @@ func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durabilit
 	if err := cmp.Or(bakeErr, releasesErr, printedErr, err); err != nil {
 		return nil, err
 	}
-	next, wall := suspicions{&statev1.Suspicions{Watch: &donav1.RouteWatch{}}}, m.WallClock()
+	next, wall := suspicions{&statev1.Suspicions{Watch: &donav1.RouteWatch{}, Warnings: warnings}}, m.WallClock()
 	var retained []calls.Release
 	for _, r := range releases {
 		retained = append(retained, r.Release)
@@ -47,7 +47,7 @@ func (m *Manager) watchRoutes(tx store.Tx, l *lineup, durability store.Durabilit
 		findings := l.evaluate(r, stored, wall)
 		proven := slices.IndexFunc(findings, func(f judge.Finding) bool { return f.Level == judge.Proven && r.mayAct(f) })
 		if proven >= 0 && r.phase != inSteps {
-			rolledBack, err := m.rollBack(tx, l, r, findings[proven], durability)
+			rolledBack, err := m.rollBack(tx, l, r, r.breach(findings[proven]), durability)
 			if err != nil || rolledBack != nil {
 				return rolledBack, err
 			}

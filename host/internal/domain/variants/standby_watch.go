@@ -13,7 +13,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// Watch notes which successors are failing, and acts on the routes that look worse on a new version.
+// Watch notes which successors are failing, and acts on the checks and routes of a new version.
 // It returns the service's alarms, and the rollout's new record after a rollback.
 func (m *Manager) Watch(tx store.Tx, service string, durability store.Durability) (alarms []string, rolledBack *statev1.Rollout, err error) {
 	l, err := m.loadLineup(tx, service)
@@ -29,7 +29,11 @@ func (m *Manager) Watch(tx store.Tx, service string, durability store.Durability
 		}
 	}
 	baked := l.Bake != nil
-	rolledBack, err = m.watchRoutes(tx, l, durability)
+	warnings, rolledBack, err := m.watchChecks(tx, l, durability)
+	if err != nil || rolledBack != nil {
+		return nil, rolledBack, err
+	}
+	rolledBack, err = m.watchRoutes(tx, l, warnings, durability)
 	if err != nil || rolledBack != nil {
 		return nil, rolledBack, err
 	}

@@ -97,7 +97,8 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 		case l.awaitsVisitors(variant):
 			st.Reason += "; not retired yet: " + lifecycle.AwaitsVisitors
 		default:
-			st.RetireUnix = (cmp.Or(v.RetireMs, units.ToMS(tx.Now())+v.StandbyMs) + 999) / 1000
+			retireMS := max(cmp.Or(v.RetireMs, units.ToMS(tx.Now())+v.StandbyMs), units.ToMS(l.checkedUntil(variant)))
+			st.RetireUnix = (retireMS + 999) / 1000
 		}
 	case v == nil && r.GetId() == "" && !slices.Contains(l.present, variant):
 		st.State, st.Reason = donav1.VariantStatus_STATE_UNKNOWN, "it has no healthy endpoint and no rollout"

@@ -100,6 +100,7 @@ func (m *Manager) stopEvidence(tx store.ReadTx, l *lineup, variant string) (s li
 	v.Fallback = l.mayBeReinstated(variant) || l.rollingOut() && l.rollout.GetFallbackVariant() == variant
 	v.Rolling, v.ForcedOut = l.weights.Proportional && l.onStandby(variant), l.forcedOut(variant)
 	v.Protects = l.awaitsVisitors(variant)
+	v.Checked = !l.checkedUntil(variant).IsZero()
 	silent, inUse, unlistedErr := m.unlisted(tx, l.service, variant)
 	v.Unlisted = max(silent, inUse)
 	return s, v, cmp.Or(err, unlistedErr)

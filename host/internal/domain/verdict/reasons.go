@@ -104,6 +104,7 @@ func (in *Input) trafficReason() (reason string, unverified bool) {
 
 // Warnings describes what weakens a live rollout, or harms its users.
 func (in *Input) Warnings() (warnings []string) {
+	warnings = in.overruledWarnings()
 	if r := in.Rehearsal; r.Pages == 0 && r.Detail != "" {
 		warnings = append(warnings, "the rehearsal is no evidence, because "+r.Detail)
 	}

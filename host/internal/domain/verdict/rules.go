@@ -1,5 +1,12 @@
 package verdict
 
+import (
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/comparison"
+)
+
 // Thresholds that several rules share. A breach needs strong evidence, because the tests are
 // repeated every second. A hold needs little, because it is reversible.
 const (
@@ -40,6 +47,34 @@ var trafficRules = []trafficRule{
 type compareRule struct {
 	name   string
 	decide func(*Input, Check) (Check, bool)
+}
+
+// hostEvidence has the compareRules that find a fault in evidence of the host's own.
+var hostEvidence = []string{"worse than a last resort", "failing without stable", "fails to open streams", "worse with all traffic", "shared fault"}
+
+// overrules reports whether a rule would decide against a user's replacement of the plugin. It may
+// still hold a rollout about which that plugin is undecided.
+func (in *Input) overrules(rule compareRule, decided Check) bool {
+	against := in.Comparison.Passed || decided.Verdict == Breach
+	return in.Comparison.Replaced && against && slices.Contains(hostEvidence, rule.name)
+}
+
+// overruledWarnings reports what the host would have acted on with the built-in plugin.
+func (in *Input) overruledWarnings() (warnings []string) {
+	if !in.InStep || !in.Comparison.Replaced || !in.Comparison.Usable {
+		return nil
+	}
+	for _, rule := range compareRules {
+		if !slices.Contains(hostEvidence, rule.name) {
+			continue
+		}
+		decided, applies := rule.decide(in, Check{Detail: in.Comparison.Detail})
+		if applies && in.overrules(rule, decided) {
+			finding, _, _ := strings.Cut(decided.Detail, "; waiting ")
+			warnings = append(warnings, finding+"; this is only a warning, because your "+comparison.Provider+" plugin decides")
+		}
+	}
+	return warnings
 }
 
 // compareRules produce the compare gate's one check. The first rule that applies decides, and
@@ -111,7 +146,7 @@ func (in *Input) compareCheck(c Check) (_ Check, rule string) {
 		c.NoData = false
 	}
 	for _, rule := range compareRules {
-		if decided, applies := rule.decide(in, c); applies {
+		if decided, applies := rule.decide(in, c); applies && !in.overrules(rule, decided) {
 			return decided, rule.name
 		}
 	}

@@ -238,6 +238,7 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 	}
 	f, found := in.findSharedFault()
 	switch {
+	case in.Comparison.Replaced: // a pause gathers evidence that could only warn
 	case found && f.persists && f.testable:
 		next.Confirmations = in.confirmations(f)
 		next.Symptom = f.symptom.String()

@@ -1,9 +1,11 @@
 package verdict
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -21,6 +23,16 @@ type Summary struct {
 	MostlyFailed bool `json:"mostly_failed,omitempty"`
 	// Unsampled has the failures of both variants if no caller reports samples, and is otherwise nil.
 	Unsampled *tally.Rates `json:"unsampled,omitempty"`
+	// Replaced means that the plugin is a user's own, and Passed that it then returned a pass.
+	Replaced bool `json:"replaced,omitempty"`
+	Passed   bool `json:"passed,omitempty"`
+}
+
+// Quote marks the result of a user's plugin. The host cannot know what that plugin has ruled out, so
+// the plugin's detail takes the place of the host's account.
+func (s *Summary) Quote(detail string, passed bool) {
+	s.Replaced, s.Passed = true, passed
+	s.Coverage = fmt.Sprintf("your %s plugin reported: %s", comparison.Provider, text.Line(detail))
 }
 
 // Summarize describes a request to the plugin. If the plugin passed it, nothing is suspected.

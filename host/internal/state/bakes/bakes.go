@@ -18,8 +18,8 @@ func Obstacle(spec *donav1.StartRolloutRequest) string {
 	switch {
 	case !spec.GetRehearse():
 		return "rehearse"
-	case !comparison.Selected(spec), comparison.SelectedAsAdvisory(spec):
-		return "gate: compare, with a comparison that is not advisory"
+	case !comparison.Selected(spec):
+		return "gate: compare"
 	case !spec.GetAuto() && spec.StandbySeconds == nil:
 		return "auto or standby"
 	}
@@ -48,7 +48,7 @@ func Migrated(b *statev1.Bake) bool {
 
 // Settings returns what proxies require for second opinions, or nil if they must not get any.
 func Settings(b *statev1.Bake) *donav1.BakeSettings {
-	if Migrated(b) || b.GetForced() {
+	if Migrated(b) || b.GetForced() || b.GetOwnGate() {
 		return nil
 	}
 	return b.GetSettings()

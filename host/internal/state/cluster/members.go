@@ -81,7 +81,7 @@ func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string)
 		}
 		if err := store.Save(tx, memberKey(n.o.HostID), &statev1.HostRecord{
 			Id: n.o.HostID, Version: n.o.Version, Grpc: addr, Process: n.process,
-			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed,
+			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed, RunsAfterPromotion: true,
 		}); err != nil {
 			return err
 		}
@@ -172,6 +172,18 @@ func RunsRelease(tx store.ReadTx, releases ...string) (bool, error) {
 		}
 	}
 	return false, err
+}
+
+// WithoutAfterPromotion lists the live hosts that do not run checks after a promotion.
+func WithoutAfterPromotion(tx store.ReadTx) (ids []string, _ error) {
+	hosts, err := hostsWithin(tx, memberGone, "")
+	for _, host := range hosts {
+		if !host.RunsAfterPromotion {
+			ids = append(ids, host.Id)
+		}
+	}
+	slices.Sort(ids)
+	return ids, err
 }
 
 func hostsWithin(tx store.ReadTx, d time.Duration, except string) (peers []*statev1.HostRecord, err error) {

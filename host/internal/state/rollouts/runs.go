@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"strconv"
 
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -14,16 +15,24 @@ func RunKey(service string, query int) string {
 	return "svc/" + service + "/query/" + strconv.Itoa(query)
 }
 
+// PromotedRunKey is RunKey for a check that continues after its rollout's promotion.
+func PromotedRunKey(service string, query int) string {
+	return "svc/" + service + "/promoted/" + strconv.Itoa(query)
+}
+
 // NewestEvidence returns the evidence with this SHA-256 among the newest results of a service's
 // checks, or nil. The audit log has only the results that were current at a transition.
 func NewestEvidence(tx store.ReadTx, service, hash string) ([]byte, error) {
-	var r statev1.Rollout
-	if err := LoadOptional(tx, Key(service), &r); err != nil {
+	var keys []string
+	for i := range limits.AnalysisQueries {
+		keys = append(keys, RunKey(service, i), PromotedRunKey(service, i))
+	}
+	if _, err := tx.GetMany(keys...); err != nil { // one round trip
 		return nil, err
 	}
-	for i := range r.GetSpec().GetAnalysis() {
+	for _, key := range keys {
 		var run statev1.QueryRun
-		if err := LoadOptional(tx, RunKey(service, i), &run); err != nil {
+		if err := LoadOptional(tx, key, &run); err != nil {
 			return nil, err
 		}
 		evidence := run.GetResult().GetEvidence()

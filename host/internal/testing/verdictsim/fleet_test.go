@@ -33,7 +33,7 @@ func withFleet(t *testing.T, test func(*fleet), options ...dona.Option) {
 		t.Skip("simulates many clients")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		f := &fleet{host: newHost(t, nil, nil), random: rand.New(rand.NewPCG(1, 2))}
+		f := &fleet{host: newHost(t, nil, analyzer{}), random: rand.New(rand.NewPCG(1, 2))}
 		weights := &donav1.SetWeightsRequest{Service: web, Shares: []*donav1.VariantShare{{Variant: stable, BasisPoints: 10_000}}}
 		must(t, f.rollouts.SetWeights(t.Context(), "test", weights, func(store.ReadTx) error { return nil }))
 		for range fleetSize {

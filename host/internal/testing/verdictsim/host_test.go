@@ -113,11 +113,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newHost(t *testing.T, edit func(*donav1.CallOutcome), application http.RoundTripper) *host {
+func newHost(t *testing.T, edit func(*donav1.CallOutcome), plugins rollout.Analyzer) *host {
 	h := &host{t: t, store: embedded.OpenMemory(embedded.Options{}), listener: bufconn.Listen(1 << 16), edit: edit}
 	log := audit.New("example.org")
 	h.plane = service.New(h.store, log, "simulated")
-	h.rollouts = rollout.New(rollout.Options{Store: h.store, Service: h.plane, Audit: log, Analyzer: analyzer{application}, HostID: "simulated",
+	h.rollouts = rollout.New(rollout.Options{Store: h.store, Service: h.plane, Audit: log, Analyzer: plugins, HostID: "simulated",
 		Changed: func(_ store.Tx, change rollout.Transition) error {
 			h.mu.Lock()
 			defer h.mu.Unlock()

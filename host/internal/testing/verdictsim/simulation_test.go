@@ -57,6 +57,7 @@ type scenario struct {
 	begin    func(*simulation)                 // optional; starts the rollout in another way
 	settings func(*donav1.StartRolloutRequest) // optional
 	reports  func(*donav1.CallOutcome)         // optional
+	plugins  func(analyzer) rollout.Analyzer   // optional; replaces some of the built-in plugins
 }
 
 type simulation struct {
@@ -85,7 +86,11 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 	rollout.NewID("r", time.Now()) // so that the next ID comes from the seed, not from the previous ID
 	synctest.Test(t, func(t *testing.T) {
 		s := &simulation{scenario: c, copies: map[string]int{}, ownRandom: rand.New(rand.NewPCG(c.seed, 2)), random: rand.New(rand.NewPCG(c.seed, 1)), cookies: map[int]string{}, pages: map[int]string{}}
-		s.host = newHost(t, c.reports, s)
+		var plugins rollout.Analyzer = analyzer{s}
+		if c.plugins != nil {
+			plugins = c.plugins(analyzer{s})
+		}
+		s.host = newHost(t, c.reports, plugins)
 		if c.rehearse {
 			must(t, s.store.Update(t.Context(), store.Hard, func(tx store.Tx) error {
 				return s.plane.PutRolloutTemplate(tx, web, c.spec())

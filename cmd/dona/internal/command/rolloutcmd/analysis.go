@@ -34,6 +34,7 @@ type queryFlags struct {
 	interval, config      []string
 	when, advisory        []string
 	dataDelay             []string
+	afterPromotion        []string
 	file                  string
 	allowFiles            bool // a provider may be a program on this machine
 }
@@ -57,6 +58,7 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.delay, "initial-delay", nil, "time to wait before a check's first measurement, as `NAME=DURATION`")
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "breaching measurements to tolerate in each step, as `NAME=COUNT` (default 0)")
 	fl.StringArrayVar(&q.skip, "skip-steps", nil, "skip a check in the first COUNT steps, as `NAME=COUNT`")
+	fl.StringArrayVar(&q.afterPromotion, "after-promotion", nil, "keep a check running after the promotion, as `NAME=DURATION`; the old version is kept as long, and a breach rolls back")
 	fl.StringArrayVar(&q.when, "when", nil, "run a check once instead of repeatedly, as `NAME=WHEN`; WHEN is each-step or before-traffic")
 	fl.StringArrayVar(&q.advisory, "advisory", nil, "record the check `NAME`, but do not let it affect the rollout; compare names the built-in comparison; repeatable")
 	fl.StringVar(&q.file, "analysis-file", "", "JSON file with additional checks, - for stdin")
@@ -130,6 +132,10 @@ func (q *queryFlags) parse(a *cliapp.App) ([]*donav1.AnalysisQuery, error) {
 		}),
 		each("--query-delay", q.dataDelay, func(query *donav1.AnalysisQuery, value string) (err error) {
 			query.DelaySeconds, err = cliapp.ParseSeconds(value)
+			return err
+		}),
+		each("--after-promotion", q.afterPromotion, func(query *donav1.AnalysisQuery, value string) (err error) {
+			query.AfterPromotionSeconds, err = cliapp.ParseSeconds(value)
 			return err
 		}),
 		each("--provider-config", q.config, func(query *donav1.AnalysisQuery, value string) (err error) {

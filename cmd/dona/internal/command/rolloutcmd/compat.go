@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/internal/rehearsal"
@@ -83,6 +84,9 @@ func recentSettings(r *donav1.StartRolloutRequest) (names []string) {
 // requireSupport fails if the host would ignore a setting of r, which may be nil. The hosts
 // that know these settings are those that implement WatchVariant.
 func requireSupport(c *cliapp.Conn, service string, r *donav1.StartRolloutRequest) error {
+	if i := slices.IndexFunc(r.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.AfterPromotionSeconds > 0 }); i >= 0 {
+		return requireAfterPromotion(c, service, r.Analysis[i])
+	}
 	if slices.ContainsFunc(r.GetAnalysis(), func(q *donav1.AnalysisQuery) bool { return q.DelaySeconds > 0 }) {
 		return requireDelay(c, service)
 	}
@@ -116,6 +120,22 @@ func requireDelay(c *cliapp.Conn, service string) error {
 	defer cancel()
 	_, err := donav1.NewEvaluationsClient(c.GRPC).GetRolloutRecords(ctx, &donav1.GetRolloutRecordsRequest{})
 	return explainProbe(c, service, err, "a query's delay")
+}
+
+// requireAfterPromotion fails if the host would ignore that setting of q. It asks for a dry run of q
+// as a check that runs once, which no host calls. Only a host that knows the setting rejects that.
+func requireAfterPromotion(c *cliapp.Conn, service string, q *donav1.AnalysisQuery) error {
+	once := proto.CloneOf(q)
+	once.When = donav1.AnalysisQuery_WHEN_EACH_STEP
+	once.IntervalSeconds, once.DelaySeconds, once.SkipSteps = 0, 0, 0
+	probe := &donav1.StartRolloutRequest{Steps: []uint32{100}, StepSeconds: limits.MinStepSeconds, Analysis: []*donav1.AnalysisQuery{once}}
+	ctx, cancel := context.WithTimeout(c.Ctx, c.Timeout)
+	defer cancel()
+	_, err := donav1.NewEvaluationsClient(c.GRPC).EvaluateChecks(ctx, &donav1.EvaluateChecksRequest{Service: service, Rollout: probe})
+	if err == nil {
+		err = status.Error(codes.Unimplemented, "the setting was ignored")
+	}
+	return explainProbe(c, service, err, "--after-promotion")
 }
 
 // warnAboutChecks reports likely mistakes in the checks of r.
