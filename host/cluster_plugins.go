@@ -33,7 +33,7 @@ func (h *Host) followPluginPins(probes *plugintrial.RecentProbes, checks *evalua
 	}
 	h.alarms.Poll("cluster-plugins", h.cluster.pins.Alarms)
 	member := &external.Member{
-		Dir: h.cluster.dir, LocalDir: h.config.PluginDir, Host: h.plugins.Host, Reload: h.plugins.Reload,
+		Dir: h.cluster.dir, LocalDir: h.plugins.LocalDir(), Host: h.plugins.Host, Reload: h.plugins.Reload,
 		Cluster: h.cluster.pins, Mirror: true, Logger: h.log.Named("cluster-plugins"),
 		Targets: []plugintrial.Source{probes, checks},
 	}

@@ -15,8 +15,8 @@ type Catalog interface {
 	// List names the plugins there are. It is asked when the host is made, with a
 	// nil run: then nothing is run, and what only a run could name is left out.
 	// While the host runs it is asked at the start, and when somebody asks for a
-	// plugin that is not known or for all of them, at most once a second; then it
-	// may take seconds, until ctx ends. A file whose kind cannot be told is
+	// plugin that is not known or for all of them, at most once a second, and
+	// after the files have changed; then it may take seconds, until ctx ends. A file whose kind cannot be told is
 	// listed as KindUnknown, so that operators see it; Find says why.
 	List(ctx context.Context, run Run) []ID
 	// Find says what to run for a plugin, and runs nothing. It is asked before
@@ -44,6 +44,9 @@ type File struct {
 	Version string // that the program has to say it has; empty = any
 	Source  Source
 	Program Program // what is run; nil = the file at Path as it is then
+	// Dropped means that the file was copied to a development host without being installed.
+	// The host starts it immediately, instead of on first use.
+	Dropped bool
 }
 
 // A Program is a copy of a File that was verified. Whoever was given it closes it;

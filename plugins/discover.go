@@ -36,18 +36,49 @@ func (h *Host) look() <-chan struct{} {
 	if h.looked.done != nil && (!closed(h.looked.done) || time.Since(h.looked.at) < lookEvery) {
 		return h.looked.done
 	}
+	return h.beginLookLocked(true)
+}
+
+// lookAfterChange is look for a change of the files, and reports false if a look is in flight. It
+// does not count against lookEvery, so that it never delays a caller's request for a new plugin.
+func (h *Host) lookAfterChange() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.looked.done != nil && !closed(h.looked.done) {
+		return false
+	}
+	h.beginLookLocked(false)
+	return true
+}
+
+// awaitLook waits for a look, for at most lookWait.
+func (h *Host) awaitLook(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, lookWait)
+	defer cancel()
+	for range 2 { // the first may have begun before this call, after a change of the files
+		select {
+		case <-h.look():
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (h *Host) beginLookLocked(counted bool) <-chan struct{} {
 	done := make(chan struct{})
 	if !h.started.Load() || h.stopping() {
 		close(done)
 		return done
 	}
-	h.looked = look{at: time.Now(), done: done}
+	h.looked.done = done
 	h.background.Go(func() {
 		defer close(done)
 		h.applyList(h.runOnce, h.adopt)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.looked.at = time.Now()
+		if counted {
+			h.looked.at = time.Now()
+		}
 	})
 	return done
 }
@@ -217,16 +248,12 @@ func (h *Host) seek(ctx context.Context, id ID) (*supervisor, error) {
 	if s, ok := h.known(id); ok && id.Kind != KindUnknown {
 		return s, nil
 	}
-	select {
-	case <-h.look():
-	case <-ctx.Done():
-	case <-time.After(lookWait):
-	}
+	h.awaitLook(ctx)
 	return h.find(id)
 }
 
 // inspect says of a plugin that nobody has used yet whether its file could be
-// run.
+// run, and starts a dropped one.
 func (s *supervisor) inspect() {
 	s.mu.Lock()
 	used := s.wanted
@@ -244,6 +271,10 @@ func (s *supervisor) inspect() {
 			s.setLocked(StateRejected, reason)
 			s.logger.Error("plugin is rejected", "reason", reason)
 		}
+	case file.Dropped:
+		s.file = file
+		s.logger.Info("found a plugin file; starting it", "file", file.Path)
+		s.wantLocked()
 	default:
 		s.file = file
 		s.setLocked(StateStopped, notUsed)

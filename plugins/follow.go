@@ -2,6 +2,8 @@ package plugins
 
 import (
 	"errors"
+	"fmt"
+	"maps"
 	"time"
 )
 
@@ -33,8 +35,11 @@ func (s *supervisor) look() sight {
 func (h *Host) follow() {
 	tick := time.NewTicker(followEvery)
 	defer tick.Stop()
+	var examined map[ID]string
 	for {
-		h.adoptPinned()
+		if now := h.unidentified(h.adoptPinned()); !maps.Equal(now, examined) && h.lookAfterChange() {
+			examined = now
+		}
 		for _, s := range h.all() {
 			s.mu.Lock()
 			fromFile, wanted := s.origin == SourceFile && !s.gone, s.wanted
@@ -55,11 +60,13 @@ func (h *Host) follow() {
 }
 
 // adoptPinned adds newly pinned plugins, so that a pin is recorded before the next replaces it.
-func (h *Host) adoptPinned() {
+// It returns the catalog's list, for which nothing is run.
+func (h *Host) adoptPinned() (all []ID) {
 	if _, versioned := h.options.Catalog.(versionedCatalog); !versioned {
-		return
+		return nil
 	}
 	h.applyList(nil, func(listed []ID) {
+		all = listed
 		for _, id := range listed {
 			if _, known := h.known(id); !known && id.Kind != KindUnknown {
 				h.add(h.fromCatalog(id))
@@ -67,6 +74,22 @@ func (h *Host) adoptPinned() {
 			}
 		}
 	})
+	return all
+}
+
+// unidentified returns, for each listed file that has no running plugin of its own, the reason.
+// The result changes when such a file is added, replaced or deleted.
+func (h *Host) unidentified(listed []ID) map[ID]string {
+	reasons := map[ID]string{}
+	for _, id := range listed {
+		if s, known := h.known(id); known && s.origin == SourceBuiltin {
+			reasons[id] = string(SourceBuiltin)
+		} else if id.Kind == KindUnknown {
+			_, err := h.options.Catalog.Look(id)
+			reasons[id] = fmt.Sprint(err)
+		}
+	}
+	return reasons
 }
 
 // followUnused records the first pin of an unused plugin. It starts the plugin when the pin
@@ -74,6 +97,8 @@ func (h *Host) adoptPinned() {
 func (s *supervisor) followUnused() {
 	file, err := s.host.options.Catalog.Look(s.id)
 	switch _, accepted := s.host.accepted.get(s.id); {
+	case err == nil && file.Dropped:
+		s.inspect()
 	case errors.Is(err, ErrNotInstalled), err == nil && accepted == "":
 		s.host.accepted.set(s.id, file)
 	case err == nil && file.Version != "" && file.Digest != accepted:

@@ -290,10 +290,7 @@ func (h *Host) Missing() []ID {
 // List returns the state of every plugin, sorted by kind and name, those
 // included that were added since the last time. For these it waits a moment.
 func (h *Host) List() []*donav1.PluginStatus {
-	select {
-	case <-h.look():
-	case <-time.After(lookWait):
-	}
+	h.awaitLook(context.Background())
 	return h.Statuses()
 }
 

@@ -189,6 +189,8 @@ func (h *Host) Alarms() (lines []string) {
 		switch {
 		case s.state == StateQuarantined:
 			lines = append(lines, fmt.Sprintf("plugin %s is quarantined and will be retried: %s", s.id, s.reasonLocked()))
+		case s.current != nil && s.current.file.Dropped && s.note != "":
+			lines = append(lines, fmt.Sprintf("plugin %s runs version %s, but its file %s", s.id, s.version, s.note))
 		case s.current != nil && s.origin == SourceFile && s.note != "":
 			lines = append(lines, fmt.Sprintf("plugin %s runs version %s, but the pinned file %s", s.id, s.version, s.note))
 		case s.failed.cause == "":

@@ -76,12 +76,13 @@ func (d *Dir) kindsOf(ctx context.Context, run plugins.Run, names []string) map[
 		asking.Go(func() {
 			defer func() { <-turn }()
 			kind, err := d.kindNow(ctx, run, name)
+			listed := !errors.Is(err, errNotAsked) || d.isDropped(name)
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			if err == nil {
 				d.said[name] = kind
 			}
-			if kind = d.said[name]; kind != "" || !errors.Is(err, errNotAsked) {
+			if kind = d.said[name]; kind != "" || listed {
 				kinds[name] = cmp.Or(kind, plugins.KindUnknown)
 			}
 		})
@@ -91,11 +92,7 @@ func (d *Dir) kindsOf(ctx context.Context, run plugins.Run, names []string) map[
 }
 
 func (d *Dir) kindNow(ctx context.Context, run plugins.Run, name string) (plugins.Kind, error) {
-	rel, err := d.newest(name)
-	if err != nil {
-		return "", err
-	}
-	f, err := d.open(rel)
+	f, err := d.openUnpinned(ctx, name, run != nil)
 	if err != nil {
 		return "", err
 	}
@@ -127,7 +124,10 @@ func (d *Dir) ask(ctx context.Context, run plugins.Run, name string, f *file) (p
 	default: // it had no time, or not all of it
 		return "", fmt.Errorf("%s: %w", f.path, errNotAsked)
 	}
-	if err != nil {
+	switch {
+	case err != nil && f.dropped:
+		err = fmt.Errorf("%s is not a usable plugin: %w", f.path, err)
+	case err != nil:
 		err = fmt.Errorf("cannot detect the plugin kind of %s: %w; fix the plugin or configure it under plugins.<kind>.%s", f.path, err, name)
 	}
 	d.mu.Lock()
@@ -147,6 +147,9 @@ func (d *Dir) describe(ctx context.Context, run plugins.Run, name string, f *fil
 	said, err := describe(ctx, run, plugins.File{Path: f.path, Digest: digest, Source: plugins.SourceFile, Program: program}, describeTime)
 	if err != nil {
 		return "", err
+	}
+	if said.GetName() != name && f.dropped {
+		return "", fmt.Errorf("--describe reports the name %.64q: rename the file to match it", said.GetName())
 	}
 	if said.GetName() != name {
 		return "", fmt.Errorf("--describe reports the name %.64q: the file and directory names must match it", said.GetName())

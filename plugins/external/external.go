@@ -6,7 +6,11 @@
 //
 // The lock file pins each plugin's version, kind and digest. An unpinned plugin runs only with
 // Options.Unpinned, which selects the newest version for this platform and runs it with
-// --describe to find its kind. Paths that do not match the layout are ignored.
+// --describe to find its kind.
+//
+// A file that was copied to DIR/<name>, or a script's directory with DIR/<name>/<name>, is listed as
+// not installed. With Options.Unpinned it runs once it has stopped changing; see also
+// Options.Dedicated. Other paths are ignored.
 //
 // Find returns an immutable copy with the pinned digest (package image). The file must be a
 // regular executable whose path stays inside DIR. The file, its parent directories up to DIR
@@ -55,6 +59,9 @@ type Options struct {
 	Named []plugins.ID
 	// Unpinned lets plugins run that the lock does not name: for development.
 	Unpinned bool
+	// Dedicated means that the directory contains only plugins, so that with Unpinned every
+	// executable that is copied there runs. Otherwise it must contain the handshake's cookie.
+	Dedicated bool
 	// Managed provides the plugins that are not pinned here, and the commands that are
 	// not installed here. The host keeps the cluster's plugins in it.
 	Managed *Dir
@@ -62,12 +69,13 @@ type Options struct {
 
 // A Dir is a directory of plugins. Its methods may be called concurrently.
 type Dir struct {
-	path     string
-	platform string
-	unpinned bool
-	managed  *Dir
-	log      hclog.Logger
-	named    atomic.Pointer[map[string][]plugins.ID]
+	path      string
+	platform  string
+	unpinned  bool
+	dedicated bool
+	managed   *Dir
+	log       hclog.Logger
+	named     atomic.Pointer[map[string][]plugins.ID]
 
 	images images
 	mu     sync.Mutex
@@ -77,7 +85,9 @@ type Dir struct {
 	said   map[string]plugins.Kind
 	asked  map[string]time.Time // by name, when its file last had the time to answer
 
-	wasManaged map[string]bool // by name
+	wasManaged map[string]bool   // by name
+	drops      map[string]drop   // by name
+	ignored    map[string]string // by entry, the reason that was logged
 }
 
 var _ plugins.Catalog = (*Dir)(nil)
@@ -96,6 +106,7 @@ func Open(o Options) (*Dir, error) {
 	}
 	d := &Dir{
 		path: dir, platform: Platform, unpinned: o.Unpinned, log: o.Logger, managed: o.Managed, wasManaged: map[string]bool{},
+		dedicated: o.Dedicated, drops: map[string]drop{},
 		sums: map[string]sum{}, kinds: map[string]answer{}, said: map[string]plugins.Kind{}, asked: map[string]time.Time{},
 	}
 	if d.log == nil {
@@ -136,7 +147,7 @@ func (d *Dir) Close() error {
 // Where it does run, the file says which kind it is; one that cannot be asked has the
 // kind of the file before it, and plugins.KindUnknown without one. It takes at most
 // five seconds: a file whose turn did not come, or for which run is nil, is left out
-// until it has answered.
+// until it has answered, unless it was copied in by hand.
 func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 	all := map[plugins.ID]bool{}
 	configured := *d.named.Load()
@@ -154,6 +165,7 @@ func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 			}
 		}
 	}
+	d.warnIgnored(pinned)
 	for _, e := range pinned.Entries() {
 		if configured[e.Name] == nil {
 			all[plugins.ID{Kind: plugins.Kind(e.Kind), Name: e.Name}] = true
@@ -175,15 +187,15 @@ func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 	return slices.SortedFunc(maps.Keys(all), func(a, b plugins.ID) int { return cmp.Compare(a.String(), b.String()) })
 }
 
-// names are the folders of DIR that can be plugins and have something for this
-// platform.
+// names are the entries of DIR that can be plugins: dropped files, and directories with a
+// version for this platform.
 func (d *Dir) names() (names []string) {
 	for _, e := range d.entries(".") {
 		if !lock.ValidName(e) {
 			d.log.Debug("ignored in the plugin directory: name must be "+lock.NameRule, "entry", e)
 			continue
 		}
-		if _, err := d.newest(e); err != nil {
+		if _, err := d.newest(e); err != nil && !d.isDropped(e) {
 			d.log.Debug("ignored in the plugin directory", "entry", e, "reason", err)
 			continue
 		}

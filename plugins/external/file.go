@@ -20,22 +20,31 @@ type file struct {
 	*os.File
 	path   string // absolute; without symbolic links
 	info   fs.FileInfo
-	script bool   // it is no program by itself: its folder counts
-	folder string // that it is looked for in, absolute
-	name   string // by which it is looked for there
+	script bool      // it is no program by itself: its folder counts
+	folder string    // that it is looked for in, absolute
+	name   string    // by which it is looked for there
+	trust  trustFunc // that it passed, and that the files of a script must pass
+
+	dropped    bool // it was copied in by hand
+	loneScript bool // a dropped script without a directory of its own
 }
 
-func (d *Dir) open(rel string) (*file, error) {
-	full, info, err := d.walk(rel)
+// A trustFunc rejects a file or directory that another user could change.
+type trustFunc func(full string, info fs.FileInfo) error
+
+func (d *Dir) open(rel string) (*file, error) { return d.openWith(rel, trusted) }
+
+func (d *Dir) openWith(rel string, trust trustFunc) (*file, error) {
+	full, info, err := d.walk(rel, trust)
 	if err != nil {
 		return nil, err
 	}
-	return d.openFile(full, info, filepath.Join(d.path, rel))
+	return d.openFile(full, info, filepath.Join(d.path, rel), trust)
 }
 
 // walk goes from DIR to a file, component by component, and refuses it when
 // anything on the way lets somebody else choose what is there.
-func (d *Dir) walk(rel string) (string, fs.FileInfo, error) {
+func (d *Dir) walk(rel string, trust trustFunc) (string, fs.FileInfo, error) {
 	info, err := os.Lstat(d.path)
 	if err != nil {
 		return "", nil, fmt.Errorf("plugin directory %s: %w", d.path, unwrapped(err))
@@ -82,7 +91,7 @@ func (d *Dir) walk(rel string) (string, fs.FileInfo, error) {
 		case !info.IsDir():
 			return "", nil, fmt.Errorf("%s is not a directory: expected %s", full, filepath.Join(d.path, rel))
 		}
-		if err := trusted(full, info); err != nil {
+		if err := trust(full, info); err != nil {
 			return "", nil, err
 		}
 		at = next
@@ -107,7 +116,7 @@ func trusted(full string, info fs.FileInfo) error {
 
 // openFile opens the last component when it is fit to run; place is where it was
 // looked for.
-func (d *Dir) openFile(full string, info fs.FileInfo, place string) (*file, error) {
+func (d *Dir) openFile(full string, info fs.FileInfo, place string, trust trustFunc) (*file, error) {
 	switch {
 	case info.IsDir():
 		return nil, fmt.Errorf("%s is a directory; replace it with the plugin executable", full)
@@ -118,7 +127,7 @@ func (d *Dir) openFile(full string, info fs.FileInfo, place string) (*file, erro
 	case info.Size() > image.MaxSize:
 		return nil, fmt.Errorf("%s has %d bytes: the limit is %d", full, info.Size(), image.MaxSize)
 	}
-	if err := trusted(full, info); err != nil {
+	if err := trust(full, info); err != nil {
 		return nil, err
 	}
 	f, err := os.OpenFile(full, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
@@ -130,7 +139,7 @@ func (d *Dir) openFile(full string, info fs.FileInfo, place string) (*file, erro
 		_ = f.Close()
 		return nil, fmt.Errorf("%s was replaced during verification; try again", full)
 	}
-	opened := &file{File: f, path: full, info: now, folder: filepath.Dir(place), name: filepath.Base(place)}
+	opened := &file{File: f, path: full, info: now, folder: filepath.Dir(place), name: filepath.Base(place), trust: trust}
 	opened.script = isScript(opened)
 	if rel, err := filepath.Rel(opened.folder, full); opened.script && (err != nil || !filepath.IsLocal(rel)) {
 		_ = f.Close()

@@ -21,13 +21,13 @@ import (
 // is not run. It reads all of the file, or of the script's folder.
 func (d *Dir) Find(id plugins.ID) (plugins.File, error) {
 	d = d.sourceOf(id.Name)
-	return d.find(id, d.load)
+	return d.find(id, true, d.load)
 }
 
 // Look is Find without the copy, and reads only what has changed since it last did.
 func (d *Dir) Look(id plugins.ID) (plugins.File, error) {
 	d = d.sourceOf(id.Name)
-	return d.find(id, func(f *file, _ string) (plugins.Program, string, error) {
+	return d.find(id, false, func(f *file, _ string) (plugins.Program, string, error) {
 		digest, err := d.lastSum(f)
 		return nil, digest, err
 	})
@@ -35,7 +35,8 @@ func (d *Dir) Look(id plugins.ID) (plugins.File, error) {
 
 type loadFunc func(f *file, expected string) (program plugins.Program, digest string, err error)
 
-func (d *Dir) find(id plugins.ID, load loadFunc) (plugins.File, error) {
+// find with wait gives a file that is being copied in a moment to be complete.
+func (d *Dir) find(id plugins.ID, wait bool, load loadFunc) (plugins.File, error) {
 	if !lock.ValidName(id.Name) {
 		return plugins.File{}, fmt.Errorf("plugin name %.64q: must be %s", id.Name, lock.NameRule)
 	}
@@ -43,21 +44,45 @@ func (d *Dir) find(id plugins.ID, load loadFunc) (plugins.File, error) {
 	if err != nil {
 		return plugins.File{}, err
 	}
-	return d.findPinned(id, p, load)
-}
-
-func (d *Dir) findPinned(id plugins.ID, p pin, load loadFunc) (_ plugins.File, err error) {
-	rel := path.Join(id.Name, p.version, d.platform, id.Name)
-	if p.version == "" {
-		if rel, err = d.newest(id.Name); err != nil {
-			return plugins.File{}, err
-		}
+	if p.version != "" {
+		return d.findPinned(id, p, load)
 	}
-	f, err := d.open(rel)
+	f, err := d.openUnpinned(context.Background(), id.Name, wait)
 	if err != nil {
 		return plugins.File{}, err
 	}
 	defer func() { _ = f.Close() }()
+	if f.dropped {
+		if err := d.checkKind(id); err != nil {
+			return plugins.File{}, err
+		}
+	}
+	return d.verified(id, p, f, load)
+}
+
+// openUnpinned opens the newest installed version of a plugin, or else its dropped file.
+func (d *Dir) openUnpinned(ctx context.Context, name string, wait bool) (*file, error) {
+	if d.isDropped(name) {
+		return d.openDropped(ctx, name, wait)
+	}
+	rel, err := d.newest(name)
+	if err != nil {
+		return nil, err
+	}
+	return d.open(rel)
+}
+
+func (d *Dir) findPinned(id plugins.ID, p pin, load loadFunc) (plugins.File, error) {
+	f, err := d.open(path.Join(id.Name, p.version, d.platform, id.Name))
+	if err != nil {
+		return plugins.File{}, err
+	}
+	defer func() { _ = f.Close() }()
+	return d.verified(id, p, f, load)
+}
+
+// verified loads an open file and compares it with its pin, if it has one.
+func (d *Dir) verified(id plugins.ID, p pin, f *file, load loadFunc) (plugins.File, error) {
 	if id.Kind == plugins.KindUnknown {
 		kind, err := d.ask(context.Background(), nil, id.Name, f)
 		if err == nil {
@@ -75,7 +100,7 @@ func (d *Dir) findPinned(id plugins.ID, p pin, load loadFunc) (_ plugins.File, e
 		}
 		return plugins.File{}, d.differs(f.path, id.Name, p, digest)
 	}
-	return plugins.File{Path: f.path, Digest: digest, Version: p.version, Source: plugins.SourceFile, Program: program}, nil
+	return plugins.File{Path: f.path, Digest: digest, Version: p.version, Source: plugins.SourceFile, Program: program, Dropped: f.dropped}, nil
 }
 
 // load makes the copy of a file that is run; expected is the digest that it has to
@@ -86,7 +111,11 @@ func (d *Dir) load(f *file, expected string) (plugins.Program, string, error) {
 		if err != nil {
 			return nil, "", err
 		}
-		return &tree{folder: f.folder, entry: f.name, digest: digest}, digest, nil
+		return &tree{folder: f.folder, entry: f.name, digest: digest, trust: f.trust}, digest, nil
+	}
+	if f.loneScript { // its interpreter cannot open sealed memory
+		digest, err := d.sumOf(f)
+		return &copied{path: f.path, info: f.info, digest: digest}, digest, err
 	}
 	name := filepath.Base(f.path)
 	if kept := d.images.take(name, expected); kept != nil {
@@ -128,7 +157,7 @@ func (d *Dir) sumOf(f *file) (string, error) {
 		return "", err
 	}
 	if f.script {
-		if digest, err = image.SumTree(f.folder, inFolder(f.folder)); err != nil {
+		if digest, err = image.SumTree(f.folder, inFolder(f.folder, f.trust)); err != nil {
 			return "", fmt.Errorf("%s: %w", f.folder, unwrapped(err))
 		}
 	} else if digest, err = image.Sum(f); err != nil {
@@ -147,8 +176,8 @@ func (d *Dir) remember(f *file, s sum) {
 }
 
 // inFolder judges everything in a script's folder as what is on the way to it.
-func inFolder(folder string) func(string, fs.FileInfo) error {
-	return func(rel string, info fs.FileInfo) error { return trusted(filepath.Join(folder, rel), info) }
+func inFolder(folder string, trust trustFunc) func(string, fs.FileInfo) error {
+	return func(rel string, info fs.FileInfo) error { return trust(filepath.Join(folder, rel), info) }
 }
 
 // lastSum is the digest that is remembered of a file, or sumOf without one.

@@ -32,9 +32,10 @@ type Installed struct {
 // platform say that it belongs. from is its program or script, or a folder with a
 // script of the folder's name in it and what that needs. A copy of it is run, with
 // --describe, to ask what it is. Other bytes under a version that is there are
-// refused, unless replace says that they take its place. It does not pin.
+// refused, unless replace says that they take its place. The same applies to a file that
+// was copied to DIR/<name>. It does not pin.
 func (d *Dir) Install(ctx context.Context, run plugins.Run, from string, replace bool) (Installed, error) {
-	return d.install(ctx, run, from, Installed{}, replace)
+	return d.install(ctx, run, installRequest{from: from, replace: replace})
 }
 
 // InstallAs is Install for a plugin that must have the given name and version. A program
@@ -43,10 +44,18 @@ func (d *Dir) InstallAs(ctx context.Context, run plugins.Run, from, name, versio
 	if err := checkVersioned(name, version); err != nil {
 		return Installed{}, err
 	}
-	return d.install(ctx, run, from, Installed{Name: name, Version: version}, replace)
+	return d.install(ctx, run, installRequest{from: from, as: Installed{Name: name, Version: version}, replace: replace})
 }
 
-func (d *Dir) install(ctx context.Context, run plugins.Run, from string, as Installed, replace bool) (Installed, error) {
+type installRequest struct {
+	from    string
+	as      Installed // the required name and version, if any
+	replace bool
+	move    bool // delete from if it is a dropped file
+}
+
+func (d *Dir) install(ctx context.Context, run plugins.Run, r installRequest) (_ Installed, err error) {
+	from, as := r.from, r.as
 	if _, err := d.Pins(); err != nil {
 		return Installed{}, err
 	}
@@ -107,13 +116,22 @@ func (d *Dir) install(ctx context.Context, run plugins.Run, from string, as Inst
 		return Installed{}, err
 	}
 	defer release()
+	superseded, err := d.superseded(r, said.Name, filepath.Join(stage.path, "new", said.Name))
+	if err != nil {
+		return Installed{}, err
+	}
+	finish, err := d.setAside(superseded)
+	if err != nil {
+		return Installed{}, err
+	}
+	defer func() { finish(err == nil) }()
 	if _, err := os.Lstat(folder); err == nil {
 		there, err := d.sumAt(path.Join(said.Name, said.Version, platform, said.Name))
 		switch {
 		case err == nil && there == digest:
 			done.There = true
 			return done, nil
-		case !replace:
+		case !r.replace:
 			return Installed{}, fmt.Errorf("cannot install %s: version %s of %s already exists in %s with different contents; increase the version or use --replace", from, said.Version, said.Name, folder)
 		}
 		if err := exchange(filepath.Join(stage.path, "new"), folder); err != nil {

@@ -103,10 +103,14 @@ func (d *Dir) pin(id plugins.ID) (pin, error) {
 	e, ok := pins.Entry(id.Name)
 	digest := e.Platforms[d.platform]
 	switch {
+	case !ok && d.noteDeleted(id.Name):
+		return pin{}, fmt.Errorf("%s is %w: its file was deleted from %s", id.Name, plugins.ErrNotInstalled, d.path)
 	case !ok && absent(filepath.Join(d.path, id.Name)) && !absent(d.LockPath()):
 		return pin{}, fmt.Errorf("%s is %w in %s; run dona plugin install", id.Name, plugins.ErrNotInstalled, d.path)
 	case !ok && d.unpinned:
 		return pin{}, nil
+	case !ok && d.isDropped(id.Name):
+		return pin{}, d.notInstalled(id.Name)
 	case !ok:
 		return pin{}, fmt.Errorf("%s is not pinned in %s; review it, then run dona plugin lock %s", id.Name, d.LockPath(), id.Name)
 	case id.Kind == plugins.KindUnknown:

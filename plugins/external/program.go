@@ -120,7 +120,7 @@ func (u *use) Close() {
 }
 
 // A copied program is a file that is copied for each start, where there is no sealed
-// memory.
+// memory or it is a script without a directory.
 type copied struct {
 	path   string
 	info   fs.FileInfo
@@ -151,11 +151,12 @@ type tree struct {
 	folder string
 	entry  string // name of the script in it
 	digest string
+	trust  trustFunc
 }
 
 func (t *tree) Place(dir string) (runner.Program, error) {
 	to := filepath.Join(dir, "files")
-	got, err := image.CopyTree(t.folder, to, inFolder(t.folder))
+	got, err := image.CopyTree(t.folder, to, inFolder(t.folder, t.trust))
 	switch {
 	case err != nil:
 		return runner.Program{}, fmt.Errorf("copy %s: %w", t.folder, err)

@@ -20,7 +20,7 @@ func (d *Dir) statLock() (path string, info fs.FileInfo, err error) {
 	if info.Mode()&fs.ModeSymlink == 0 {
 		return path, info, nil
 	}
-	if path, info, err = d.walk(lock.Name); err != nil {
+	if path, info, err = d.walk(lock.Name, trusted); err != nil {
 		return "", nil, fmt.Errorf("%s is not a regular file or a link to one: %s", d.LockPath(), err.Error())
 	}
 	return path, info, nil

@@ -55,6 +55,7 @@ type Manager struct {
 	o         Options
 	store     *hoststore.Handle
 	dir       *external.Dir // nil without any plugin directory
+	localDir  string        // empty without a directory of this machine
 	installed atomic.Pointer[statev1.HostPlugins]
 
 	reloading sync.Mutex
@@ -83,19 +84,21 @@ func New(o Options) (*Manager, error) {
 		kind, name, _ := strings.Cut(text, "/")
 		supervisor.Attached[plugins.ID{Kind: plugins.Kind(kind), Name: name}] = socket
 	}
-	if c.PluginDir != "" {
-		m.dir, err = external.Open(external.Options{Dir: c.PluginDir, Logger: o.Logger.Named("plugin-dir"), Named: externalIDs(supervisor), Unpinned: c.Dev, Managed: o.Managed})
-		if err != nil {
-			return nil, err
-		}
-	} else if m.dir = o.Managed; m.dir != nil {
-		m.dir.SetNamed(externalIDs(supervisor))
-	}
+	undo, err := m.openDirectory(externalIDs(supervisor))
 	if m.dir != nil {
 		supervisor.Catalog = m.dir
 	}
-	m.Host, err = plugins.New(supervisor)
-	return m, err
+	if err == nil {
+		m.Host, err = plugins.New(supervisor)
+	}
+	if err != nil {
+		undo()
+		return nil, err
+	}
+	if c.Dev && m.localDir != "" {
+		o.Logger.Info("copy a plugin into the plugin directory to run it", "plugin_dir", m.dir.Path())
+	}
+	return m, nil
 }
 
 // SetStore must be called before Start. The store is not an option because the host

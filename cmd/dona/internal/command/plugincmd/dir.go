@@ -67,10 +67,10 @@ func pluginDir(a *cliapp.App, flag string) (string, error) {
 
 func installCommand(a *cliapp.App) *cobra.Command {
 	var dir, as string
-	var replace bool
+	var replace, pin bool
 	var command commandFlags
 	cmd := &cobra.Command{
-		Use:   "install FILE [--as NAME@VERSION] [--replace] [--exec NAME [-- ARG...]]",
+		Use:   "install FILE [--lock] [--as NAME@VERSION] [--replace] [--exec NAME [-- ARG...]]",
 		Short: "Install a plugin into the plugin directory",
 		Example: `  dona plugin install --plugin-dir plugins bin/my-check
   dona plugin install --plugin-dir plugins --exec web \
@@ -80,7 +80,9 @@ FILE is a program, a script, or a directory containing a script of the same name
 dependencies. A copy is run with --describe to read its name, version and kind. A program
 for another platform cannot be run here, so it requires --as.
 
-The host runs the plugin only after you pin it: dona plugin lock NAME.
+The host runs the plugin only after you pin it: dona plugin lock NAME. With --lock, one
+command does both, and a FILE that you copied into the plugin directory is moved to its
+place. Run by root, it then acts as the directory's owner, who must be able to read FILE.
 
 With --exec, FILE is an ordinary script or program, such as a Nagios check. It is
 installed and pinned with its arguments, replacing any command of that name.` + pluginDirHelp,
@@ -93,7 +95,12 @@ installed and pinned with its arguments, replacing any command of that name.` + 
 			if command.name != "" {
 				return command.install(cmd.Context(), a, dir, args)
 			}
-			p, err := installPlugin(cmd.Context(), dir, args[0], as, replace)
+			var p installedPlugin
+			if pin {
+				p, err = installAndPin(cmd.Context(), dir, args[0], replace)
+			} else {
+				p, err = installPlugin(cmd.Context(), dir, args[0], as, replace)
+			}
 			if err != nil {
 				return err
 			}
@@ -101,16 +108,23 @@ installed and pinned with its arguments, replacing any command of that name.` + 
 			if p.There {
 				done = "already installed"
 			}
+			next := "To enable it, run: dona plugin lock " + p.Name
+			if pin {
+				next = "It is pinned; a running host picks it up within seconds."
+			}
 			return a.PrintResult(p,
 				render.Clean(fmt.Sprintf("%s %s %s for %s", strings.TrimPrefix(p.Kind+"/"+p.Name, "/"), p.Version, done, p.Platform)),
 				"file    "+render.Clean(p.Path), "digest  "+p.Digest,
-				"To enable it, run: dona plugin lock "+p.Name)
+				next)
 		},
 	}
 	pluginDirFlag(cmd, &dir)
 	command.add(cmd)
 	cmd.Flags().StringVar(&as, "as", "", "`NAME@VERSION` of the plugin; required if it is built for another platform")
 	cmd.MarkFlagsMutuallyExclusive("as", "exec")
+	cmd.Flags().BoolVar(&pin, "lock", false, "also pin the installed version")
+	cmd.MarkFlagsMutuallyExclusive("lock", "as")
+	cmd.MarkFlagsMutuallyExclusive("lock", "exec")
 	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite an installed version whose contents differ")
 	return cmd
 }

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"syscall"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/plugins"
@@ -87,6 +88,42 @@ func installPlugin(ctx context.Context, dir, file, as string, replace bool) (ins
 		return installedPlugin{}, pluginDirError(err)
 	}
 	return installedPlugin(p), nil
+}
+
+func installAndPin(ctx context.Context, dir, file string, replace bool) (installedPlugin, error) {
+	if err := becomeOwner(dir); err != nil {
+		return installedPlugin{}, cliapp.Failf("PLUGIN", "cannot act as the owner of %s: %v; run the command as that user", dir, err)
+	}
+	d, err := createPluginDir(dir)
+	if err != nil {
+		return installedPlugin{}, err
+	}
+	defer func() { _ = d.Close() }()
+	p, err := d.InstallAndPin(ctx, plugins.RunAlone, file, replace)
+	if err != nil {
+		return installedPlugin{}, pluginDirError(err)
+	}
+	return installedPlugin(p), nil
+}
+
+// becomeOwner gives up root for the user that owns a directory. The host can then read the lock,
+// and a file that the host's user could have replaced never runs as root.
+func becomeOwner(dir string) error {
+	info, err := os.Stat(dir)
+	if err != nil || os.Geteuid() != 0 {
+		return nil // opening the directory reports the error
+	}
+	owner := info.Sys().(*syscall.Stat_t)
+	if owner.Uid == 0 {
+		return nil
+	}
+	if err := syscall.Setgroups(nil); err != nil {
+		return err
+	}
+	if err := syscall.Setgid(int(owner.Gid)); err != nil {
+		return err
+	}
+	return syscall.Setuid(int(owner.Uid))
 }
 
 func lockPlugins(ctx context.Context, dir string, requests []pinRequest) (string, []lockedPlugin, error) {

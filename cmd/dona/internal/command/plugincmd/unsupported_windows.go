@@ -27,6 +27,10 @@ func installPlugin(context.Context, string, string, string, bool) (installedPlug
 	return installedPlugin{}, cliapp.ErrWindows
 }
 
+func installAndPin(context.Context, string, string, bool) (installedPlugin, error) {
+	return installedPlugin{}, cliapp.ErrWindows
+}
+
 func lockPlugins(context.Context, string, []pinRequest) (string, []lockedPlugin, error) {
 	return "", nil, cliapp.ErrWindows
 }
