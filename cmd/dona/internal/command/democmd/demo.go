@@ -23,16 +23,19 @@ func Commands(a *cliapp.App) []*cobra.Command {
 
 func demoCommand(a *cliapp.App) *cobra.Command {
 	var host string
-	var withUI bool
+	var withUI, withPlugin bool
 	cmd := &cobra.Command{
 		Use:     "demo",
 		Short:   "Release two broken versions of a website and a good one, in about a minute",
-		Example: "  dona demo --ui",
+		Example: "  dona demo --ui\n  dona demo --plugin",
 		Long: `The rehearsal stops a version that lacks its script, visitors stop one that cannot save,
 and a good one is promoted. Requests continue while a plugin and the host are killed. Each
 outcome is checked; on failure the command prints the reasons and exits with 1. It runs on
 Linux and macOS, uses free ports on 127.0.0.1 and cleans up afterwards.
 With --json, progress goes to stderr and the results to stdout.
+
+With --plugin, a shorter demo copies an analysis plugin into a running host. The plugin
+rolls back a version that loses orders although all its requests succeed.
 
 The demo does not pass DONA_* variables on. After a failure, it keeps its directory under
 $TMPDIR, with the logs. With --ui, it ends with a rollout that waits for your approval.
@@ -57,7 +60,7 @@ Ctrl-C stops all its processes. On macOS, kill -9 leaves them running.`,
 			}
 			report, err := demo.Run(cmd.Context(), demo.Options{
 				Host: host, Self: self, Command: os.Args[0],
-				Screen: a.ProgressScreen(), Environ: os.Environ(), UI: withUI,
+				Screen: a.ProgressScreen(), Environ: os.Environ(), UI: withUI, Plugin: withPlugin,
 			})
 			switch {
 			case cmd.Context().Err() != nil:
@@ -79,6 +82,8 @@ Ctrl-C stops all its processes. On macOS, kill -9 leaves them running.`,
 	}
 	cmd.Flags().StringVar(&host, "dona-host", "", "path to dona-host (default: next to this executable)")
 	cmd.Flags().BoolVar(&withUI, "ui", false, "print the web console's address and keep running until interrupted")
+	cmd.Flags().BoolVar(&withPlugin, "plugin", false, "instead, drop in a custom plugin and let it decide two releases")
+	cmd.MarkFlagsMutuallyExclusive("plugin", "ui")
 	return cmd
 }
 
@@ -137,5 +142,6 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 	fl.IntVar(&v.NotFoundPercent, "not-found-percent", 0, "percentage of the other responses with status 404")
 	fl.StringVar(&site.Address, "website", "", "instead, serve the demo's website on this address until interrupted, without registering it")
 	fl.StringVar(&site.Without, "without", "", "path for which the website returns 404, such as /app.js or /cart")
+	fl.BoolVar(&site.LoseOrders, "lose-orders", false, "with --website: confirm each cart without creating its order")
 	return cmd
 }

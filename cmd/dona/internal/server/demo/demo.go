@@ -1,6 +1,7 @@
 // Package demo releases a small website with a real host, "dona proxy" and "dona run". The
 // rehearsal stops a version with a broken page, visitors stop one that cannot save, and a good
-// one is promoted. A plugin and the host are killed on the way. "dona demo" calls Run, and
+// one is promoted. A plugin and the host are killed on the way. With Options.Plugin, a plugin
+// that is copied into the running host decides two releases instead. "dona demo" calls Run, and
 // "dona demo-service" calls Website.Serve or Serve.
 //
 // Run fails if one of its claims was not observed. It leaves no process behind, even if
@@ -38,6 +39,7 @@ type Options struct {
 	Screen  *terminal.Screen // where the story is told
 	Environ []string         // for the children; DONA_ variables are left out
 	UI      bool             // print the console's address and run until interrupted
+	Plugin  bool             // play the plugin demo; Self must call ServePlugin
 }
 
 // ErrUnfulfilled says that something which the demo shows did not happen.
@@ -106,6 +108,11 @@ func (s *stage) conclude(playErr error, left []string) (*Report, error) {
 		}
 	}
 	report := &Report{OK: len(s.story.failed) == 0, Seconds: s.story.elapsed().Seconds(), Seen: s.story.claims}
+	if report.OK && s.options.Plugin {
+		s.story.line(fmt.Sprintf("\nFinished in %.0f s. Next, write your own plugin, as PLUGINS.md shows:", report.Seconds))
+		s.story.line("  " + render.Clean(s.options.Command) + " plugin new analysis my-check")
+		return report, nil
+	}
 	if report.OK {
 		s.story.line(fmt.Sprintf("\nFinished in %.0f s. Next, start two versions of your own application, and run:", report.Seconds))
 		s.story.line("  " + render.Clean(s.options.Command) + " compare OLD_URL NEW_URL")

@@ -53,6 +53,21 @@ func TestDemo(t *testing.T) {
 	cmd.NothingLeft(t)
 }
 
+func TestPluginDemo(t *testing.T) {
+	t.Parallel()
+	cmd := spawntest.Command(t, programs(t), "demo", "--plugin")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("dona demo --plugin: %v\n%s", err, out)
+	}
+	for _, text := range []string{"the host runs analysis/lost-orders", "v2 was ROLLED_BACK by the plugin alone: 0 of ", "v3 was PROMOTED", "failed requests: 0 of "} {
+		if !bytes.Contains(out, []byte(text)) {
+			t.Errorf("the output lacks %q:\n%s", text, out)
+		}
+	}
+	cmd.NothingLeft(t)
+}
+
 func TestInterruptEndsTheDemo(t *testing.T) {
 	t.Parallel()
 	cmd := spawntest.Command(t, programs(t), "demo")

@@ -41,24 +41,38 @@ type facts struct {
 	alone          int                 // requests served while no host ran
 }
 
+// An act is one part of a demo.
+type act func(context.Context) error
+
 // play runs the acts, and stops after the first one with an error or a false claim.
 func (s *stage) play(ctx context.Context) error {
 	s.plugins = map[int]string{}
-	acts := []func(context.Context) error{s.opening, s.releaseBrokenPage, s.releaseBrokenSave, s.releaseRepaired, s.hostRestart, s.attestation}
+	acts := []act{s.opening, s.releaseBrokenPage, s.releaseBrokenSave, s.releaseRepaired, s.hostRestart, s.attestation, s.checkServed}
+	if s.options.Plugin {
+		acts = s.pluginActs()
+	}
 	for _, act := range acts {
 		err := act(ctx)
 		if err != nil || len(s.story.failed) > 0 {
 			return err
 		}
 	}
+	return nil
+}
+
+func (s *stage) checkServed(context.Context) error {
 	s.story.check(served(s.traffic.totals(), s.rollbackApplied))
 	return nil
 }
 
 // opening starts the host, the proxy, the first version and the visitors.
 func (s *stage) opening(ctx context.Context) (err error) {
-	s.story.line(s.story.style.Bold("Dodona demo") + `: a small shop behind "dona proxy --sticky", released with "dona run --rehearse".`)
-	s.story.line(fmt.Sprintf("No thresholds are set. Only the timing is changed: a rollout has %d steps of %.0f s.", len(steps), stepTime.Seconds()))
+	if s.options.Plugin {
+		s.story.line(s.story.style.Bold("Dodona plugin demo") + `: a small shop on "dona-host --dev", and a check that only its owners could write.`)
+	} else {
+		s.story.line(s.story.style.Bold("Dodona demo") + `: a small shop behind "dona proxy --sticky", released with "dona run --rehearse".`)
+		s.story.line(fmt.Sprintf("No thresholds are set. Only the timing is changed: a rollout has %d steps of %.0f s.", len(steps), stepTime.Seconds()))
+	}
 	if s.ports, err = freePorts(); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -93,13 +94,13 @@ func (s *stage) startHost(ctx context.Context) error {
 // serviceFile has the settings that dona run gives a new service, with other steps. Its
 // evidence_wait keeps those short steps from passing without visitors on a slow machine.
 const serviceFile = `service: %s
-rollout: {auto: true, gate: compare, steps: [%s], step: %s, evidence_wait: 30s}
+rollout: {auto: true, gate: compare, steps: [%s], step: %s, evidence_wait: 30s, analysis: [%s]}
 `
 
-// applySteps sets the steps of later rollouts with dona apply.
-func (s *stage) applySteps(ctx context.Context, list string, duration time.Duration) error {
+// applySteps sets the steps and the additional checks of later rollouts with dona apply.
+func (s *stage) applySteps(ctx context.Context, list string, duration time.Duration, checks ...string) error {
 	path := filepath.Join(s.dir, service+".yaml")
-	if err := os.WriteFile(path, fmt.Appendf(nil, serviceFile, service, list, duration), 0o600); err != nil {
+	if err := os.WriteFile(path, fmt.Appendf(nil, serviceFile, service, list, duration, strings.Join(checks, ", ")), 0o600); err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, s.options.Self, "apply", "--host", s.ports.grpc, "--timeout", requestTimeout.String(), "-f", path)
@@ -125,9 +126,10 @@ func (s *stage) startDona(name string, args ...string) (*spawn.Child, error) {
 }
 
 // startVersion releases a version of the website that lacks one path, or none.
-func (s *stage) startVersion(variant, without string) (err error) {
-	s.version, err = s.startDona("service-"+variant, "run", service, "--variant", variant, "--rehearse", "--",
-		s.options.Self, "demo-service", "--website", "127.0.0.1:{port}", "--variant", variant, "--without="+without)
+func (s *stage) startVersion(variant, without string, siteFlags ...string) (err error) {
+	args := []string{"run", service, "--variant", variant, "--rehearse", "--",
+		s.options.Self, "demo-service", "--website", "127.0.0.1:{port}", "--variant", variant, "--without=" + without}
+	s.version, err = s.startDona("service-"+variant, append(args, siteFlags...)...)
 	return err
 }
 
