@@ -24,6 +24,7 @@ type Operator struct {
 	ID                string
 	Cert, Key, Bundle []byte
 	Expires           time.Time
+	NewCluster        bool // the store had no CA before this identity was issued
 }
 
 // InitActor is the audited actor of commands that open a stopped host's store. It stands
@@ -48,7 +49,7 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 		if errors.Is(err, store.ErrRefused) && !req.NewAuthority && !req.NewAttestation {
 			if address := runningAddress(c.DataDir); address != "" {
 				recovered, err := hostidentity.RecoverOperator(ctx, c, address, req.Name)
-				return (*Operator)(recovered), err
+				return operatorOf(recovered, false), err
 			}
 		}
 		return nil, err
@@ -58,10 +59,9 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 	if err != nil {
 		return nil, err
 	}
-	if req.Join {
-		if err := identity.RequireCA(ctx, s); err != nil {
-			return nil, err
-		}
+	noCA := identity.RequireCA(ctx, s)
+	if req.Join && noCA != nil {
+		return nil, noCA
 	}
 	if err := st.Cluster.Claim(ctx); err != nil {
 		return nil, err
@@ -95,7 +95,14 @@ func IssueOperator(ctx context.Context, c *config.Config, req OperatorRequest, l
 		}
 	}
 	issued, err := ids.IssueOperator(ctx, InitActor, req.Name)
-	return (*Operator)(issued), err
+	return operatorOf(issued, errors.Is(noCA, store.ErrRefused)), err
+}
+
+func operatorOf(o *hostidentity.Operator, newCluster bool) *Operator {
+	if o == nil {
+		return nil
+	}
+	return &Operator{ID: o.ID, Cert: o.Cert, Key: o.Key, Bundle: o.Bundle, Expires: o.Expires, NewCluster: newCluster}
 }
 
 // AdoptStore adopts a foreign Redis store with the configuration and data directory of

@@ -10,9 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -21,6 +19,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/shellword"
 )
 
 // What dona-host init makes in its directory.
@@ -95,16 +94,6 @@ func prepare(verb string, args []string, stdout, stderr io.Writer) int {
 	return exitFailed
 }
 
-// quoted is a path as a shell takes it.
-func quoted(path string) string {
-	for _, c := range path {
-		if !strings.ContainsRune("/._-+@%=:,", c) && !unicode.IsLetter(c) && !unicode.IsDigit(c) {
-			return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-		}
-	}
-	return path
-}
-
 func prepareUsage(verb string, w io.Writer) {
 	if verb == "operator" {
 		_, _ = fmt.Fprintf(w, `dona-host operator DIR issues a new operator identity for the host in DIR, valid for
@@ -120,7 +109,7 @@ identity.operator_ttl. The host may be running, unless you replace a key.
 		return
 	}
 	_, _ = fmt.Fprintf(w, `dona-host init DIR sets up a host with mTLS in DIR, which must be empty or not exist.
-It creates the trust domain's CA, an operator identity and %s.
+It creates the trust domain's CA, an operator identity, a key that signs plugins, and %s.
 
   --trust-domain NAME   SPIFFE trust domain (%s)
   --name NAME           operator name (%s)
@@ -128,6 +117,9 @@ It creates the trust domain's CA, an operator identity and %s.
                         127.0.0.1 and ::1 are always included
   --join KEYS           join the cluster in --store instead of creating one. KEYS is a
                         directory with its ca/ and attestation.key
+  --plugin-public-key FILE
+                        trust the plugin signing keys in FILE instead of creating one, so
+                        that the private key is never on this machine
 
 These flags of dona-host are saved in the configuration:
 %s`, configFile, config.Defaults().TrustDomain, defaultOperator, initFlagHelp())
@@ -150,7 +142,7 @@ func initialise(dir string, settings *initSettings, name string, stdout, stderr 
 	defer func() {
 		keys, _ := os.ReadDir(filepath.Join(dir, dataFolder, "ca"))
 		if err != nil && settings.config.Store != "embedded" && settings.join == "" && len(keys) > 0 {
-			err = fmt.Errorf("%w; the store may already use the new CA, so its key was kept; finish with: dona-host operator %s", err, quoted(dir))
+			err = fmt.Errorf("%w; the store may already use the new CA, so its key was kept; finish with: dona-host operator %s", err, shellword.Quote(dir))
 		} else if err != nil { // nothing of it was there before
 			for _, made := range []string{configFile, dataFolder, adminFolder, pluginFolder} {
 				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, made)))
@@ -175,6 +167,10 @@ func initialise(dir string, settings *initSettings, name string, stdout, stderr 
 	if err != nil {
 		return err
 	}
+	keyAdvice, err := settings.setUpPluginKey(dir, o.NewCluster)
+	if err != nil {
+		return err
+	}
 	_, _ = fmt.Fprintf(stdout, `created %[1]s, with
   %[2]s: the configuration
   plugins: the plugin directory
@@ -192,15 +188,10 @@ In another terminal, connect as the operator:
 Renew the identity with dona svid renew. If it expires, run this on the host's machine:
   dona-host operator %[9]s --name %[5]s
 `, dir, configFile, dataFolder, adminFolder, name, o.ID,
-		quoted(filepath.Join(dir, configFile)), quoted(filepath.Join(dir, adminFolder, name)), quoted(dir), o.Expires.UTC().Format(time.RFC3339),
+		shellword.Quote(filepath.Join(dir, configFile)), shellword.Quote(filepath.Join(dir, adminFolder, name)), shellword.Quote(dir), o.Expires.UTC().Format(time.RFC3339),
 		exportAddress("DONA_HOST", settings.config.GRPCListen, config.Defaults().GRPCListen)+
 			exportAddress("DONA_BOOTSTRAP", settings.config.BootstrapListen, config.Defaults().BootstrapListen))
-	if settings.join != "" {
-		_, _ = fmt.Fprint(stdout, `
-If the cluster uses cluster plugins, also copy their public signing keys to this host, and
-set plugins.signing_keys_file before you start it. See docs/operations/cluster-plugins.md.
-`)
-	}
+	_, _ = fmt.Fprintf(stdout, "\n%s\n", keyAdvice)
 	return nil
 }
 
@@ -213,7 +204,7 @@ func exportAddress(variable, listen, standard string) string {
 	if err != nil || port == "0" || listen == standard {
 		return ""
 	}
-	return "\n  export " + variable + "=" + quoted(listen)
+	return "\n  export " + variable + "=" + shellword.Quote(listen)
 }
 
 // operator renews the identity of an operator.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -29,6 +30,9 @@ type initSettings struct {
 	given  map[string]string // by host flag
 	join   string            // directory with an existing cluster's keys
 	config *config.Config    // set by check
+
+	pluginKeyFile string
+	pluginKeys    []ed25519.PublicKey // to trust instead of a generated key; set by check
 }
 
 func (s *initSettings) register(flags *flag.FlagSet) {
@@ -44,6 +48,7 @@ func (s *initSettings) register(flags *flag.FlagSet) {
 		return nil
 	})
 	flags.StringVar(&s.join, "join", "", "")
+	flags.StringVar(&s.pluginKeyFile, "plugin-public-key", "", "")
 }
 
 func initFlagHelp() string {
@@ -68,7 +73,10 @@ func (s *initSettings) check() (err error) {
 	if err == nil && s.join != "" && s.config.Store == "embedded" {
 		return errors.New("--join requires --store with the cluster's Redis URL")
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return s.readPluginKeys()
 }
 
 // yaml returns the configuration file.

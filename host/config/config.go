@@ -11,6 +11,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/support/redistarget"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/signingkey"
 	"github.com/dodona-project/dodona/plugins/lock"
 )
 
@@ -356,10 +358,10 @@ func Settings() []Setting {
 			Help: "file (mode 0600) containing the PEM CA key",
 			set:  text(func(c *Config) *string { return &c.CAKey })},
 		{Key: "plugins.dir", Flag: "plugin-dir", Default: "", path: true,
-			Help: "directory for external plugins and plugins.lock; with --dev, unpinned plugins also run",
+			Help: "directory for external plugins and plugins.lock; with --dev, it defaults to plugins in the data directory, and unpinned plugins also run",
 			set:  text(func(c *Config) *string { return &c.PluginDir })},
 		{Key: "plugins.signing_keys_file", Flag: "plugin-signing-keys-file", Default: "", path: true,
-			Help: "PEM file of the Ed25519 public keys that may sign cluster plugins; if unset, this host runs none",
+			Help: "PEM file of the Ed25519 public keys that may sign cluster plugins; defaults to ca/plugin-signing.pub in the data directory, which dona-host init writes; without keys, this host runs none",
 			set:  text(func(c *Config) *string { return &c.PluginKeysFile })},
 		{Key: "plugins.run_dir", Flag: "plugin-run-dir", Default: "", path: true,
 			Help: "private directory (absolute path, at most 53 bytes) for plugin sockets and script copies; defaults to one in TMPDIR, or in /dev/shm if that is read-only",
@@ -426,6 +428,11 @@ func (c *Config) check(where func(key string) string) (problems []Problem) {
 			add("plugins.dir", "cannot use %q: %s; create the directory or remove the setting", short(c.PluginDir), unwrapped(err))
 		case !info.IsDir():
 			add("plugins.dir", "%q is not a directory", short(c.PluginDir))
+		}
+	}
+	if generated := filepath.Join(c.DataDir, signingkey.TrustedFile); where("plugins.signing_keys_file") == "default" {
+		if _, err := os.Stat(generated); err == nil {
+			c.PluginKeysFile = generated
 		}
 	}
 	var err error

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/dodona-project/dodona/internal/shellword"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/image"
@@ -85,6 +87,9 @@ func (d *Dir) notInstalled(name string) error {
 	if info, err := os.Stat(entry); err == nil && info.Mode()&0o111 == 0 {
 		command = "chmod +x " + shellword.Quote(entry) + " && " + command
 	}
+	if unix.Access(entry, unix.R_OK) != nil { // root copied it, but the command reads it as the host's user
+		command = "chmod -R a+rX " + shellword.Quote(filepath.Join(d.path, name)) + " && " + command
+	}
 	return errors.New("not installed; review the file, then run: " + command)
 }
 
@@ -95,7 +100,7 @@ func (d *Dir) openDropped(ctx context.Context, name string, wait bool) (*file, e
 		return nil, d.notInstalled(name)
 	}
 	d.mu.Lock()
-	if _, seen := d.drops[name]; !seen {
+	if _, seen := d.drops[name]; !seen { // for noteDeleted, also if it cannot be opened
 		d.drops[name] = drop{}
 	}
 	d.mu.Unlock()
@@ -254,7 +259,8 @@ func (d *Dir) whyIgnored(entry string, pinned *lock.Lock) string {
 		return ""
 	}
 	valid := lock.ValidName(entry)
-	if !valid && rel != "" && info.Mode()&0o111 != 0 {
+	executable := rel != "" && info.Mode()&0o111 != 0
+	if !valid && executable {
 		return "its name must be the plugin's name, which is " + lock.NameRule + "; rename it, or review it and run: " + d.installCommand(entry)
 	}
 	if !valid {
@@ -262,8 +268,9 @@ func (d *Dir) whyIgnored(entry string, pinned *lock.Lock) string {
 	}
 	version, noVersion := d.newestOfAny(entry)
 	pin, isPinned := pinned.Entry(entry)
+	lacksExecutable := rel == "" && noVersion != nil
 	switch {
-	case rel == "" && noVersion != nil && d.dedicated && len(d.entries(entry)) > 0:
+	case lacksExecutable && d.dedicated && len(d.entries(entry)) > 0:
 		return "the directory has no executable named " + entry + "; copy the plugin's executable instead"
 	case rel == "":
 		return ""

@@ -68,8 +68,8 @@ func TestWebsite(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{
-		{"five commands", w.firstMachine}, {"three more", w.secondMachine}, {"repeat", w.repeat}, {"wrong domain", w.wrongDomain},
-		{"behind another server", w.behindAnotherServer}, {"restarts", w.restarts}, {"reboots", w.reboots},
+		{"five commands", w.firstMachine}, {"three more", w.secondMachine}, {"first plugin", w.firstPlugin}, {"repeat", w.repeat},
+		{"wrong domain", w.wrongDomain}, {"behind another server", w.behindAnotherServer}, {"restarts", w.restarts}, {"reboots", w.reboots},
 		{"host down", w.hostDown}, {"old and broken versions", w.oldAndBroken}, {"CI", w.releaseFromCI}, {"removal", w.removal},
 		{"rehearsal", w.rehearsal},
 	} {
@@ -173,8 +173,21 @@ func (w *website) secondMachine(t *testing.T) {
 	w.spare.sh(t, "ip link set eth0 up; "+join)
 }
 
+// firstPlugin installs a signed command without a key option or a restart.
+func (w *website) firstPlugin(t *testing.T) {
+	const invocation = "systemctl show -p InvocationID dona-host"
+	before := w.first.sh(t, invocation)
+	w.first.write(t, "/srv/smoke.sh", "#!/bin/sh\nexit 0\n")
+	w.first.sh(t, "dona plugin cluster install --exec smoke /srv/smoke.sh; dona plugin cluster remove smoke")
+	if after := w.first.sh(t, invocation); after != before {
+		t.Errorf("the host was restarted: %s, then %s", before, after)
+	}
+	w.first.fails(t, "runuser -u dona-host -- cat /etc/dona/plugin-signing.key", "Permission denied")
+	w.second.sh(t, "test ! -e /etc/dona/plugin-signing.key")
+}
+
 func (w *website) repeat(t *testing.T) {
-	const state = `systemctl show -p InvocationID dona-host dona-proxy web@v2; cat /etc/dona/*.env /var/lib/dona/dona.yaml`
+	const state = `systemctl show -p InvocationID dona-host dona-proxy web@v2; cat /etc/dona/*.env /var/lib/dona/dona.yaml /etc/dona/*.key.pub`
 	before := w.first.sh(t, "echo SECRET=kept >>/etc/dona/web.env; "+state)
 	w.first.sh(t, "dona setup web --domain elsewhere.example.com --dry-run; dona setup web; "+guide(t, "Set up the server")[0])
 	if after := w.first.sh(t, state); after != before {

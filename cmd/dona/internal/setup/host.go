@@ -14,6 +14,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	"github.com/dodona-project/dodona/internal/signingkey"
 	"github.com/dodona-project/dodona/sdk/shared/atomicfile"
 )
 
@@ -37,8 +38,10 @@ const (
 func (p *Plan) planHost(open bool) error {
 	m := p.machine
 	if !m.exists(hostConfig) {
-		p.addCommand("create a host with mTLS in "+hostDir,
-			as(hostUser, "dona-host", "init", hostDir, "--identity-renew-grace", renewGrace, "--plugins-idle-timeout", "1m")...)
+		p.newCluster = true
+		p.add("create a key for signing plugins in "+signingkey.MachineFile, m.createPluginKey)
+		p.addCommand("create a host with mTLS in "+hostDir, as(hostUser, "dona-host", "init", hostDir,
+			"--identity-renew-grace", renewGrace, "--plugins-idle-timeout", "1m", "--plugin-public-key", pluginPublicKey)...)
 	}
 	changes, err := p.hostChanges(open)
 	if err != nil {

@@ -40,6 +40,7 @@ type Plan struct {
 	state        *state
 	request      Request
 	saved, next  sites
+	newCluster   bool      // this run creates the host
 	sitesWritten time.Time // when the proxy was asked to order the missing certificates
 }
 

@@ -1,6 +1,10 @@
 package setup
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/dodona-project/dodona/internal/signingkey"
+)
 
 // Setup turns these on only for a new machine or site, so that existing ones keep their behavior.
 var (
@@ -50,6 +54,9 @@ func (p *Plan) Notes() (notes []string) {
 	}
 	if site.Engine != "" && p.saved.find(site.Service).Engine == "" {
 		note("The unit of %s has the group docker, which is equivalent to root. Its containers do not; never mount %s or Docker's socket in them.", site.Service, stateDir(site.Service))
+	}
+	if p.newCluster {
+		note("To add a plugin, run dona plugin cluster install FILE as root. It signs with %s, which the host's user cannot read.", signingkey.MachineFile)
 	}
 	return notes
 }

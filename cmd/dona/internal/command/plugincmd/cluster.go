@@ -1,10 +1,7 @@
 package plugincmd
 
 import (
-	"cmp"
 	"crypto/ed25519"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -15,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/internal/signingkey"
 	"github.com/dodona-project/dodona/plugins/lock"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/semver"
@@ -34,7 +32,7 @@ func clusterCommand(a *cliapp.App) *cobra.Command {
 		pinCommand(a, "remove", "Stop and delete a cluster plugin on every member", "remove it even if it is in use", func(name string) *donav1.ChangePluginPinRequest {
 			return &donav1.ChangePluginPinRequest{Change: &donav1.ChangePluginPinRequest_Remove{Remove: name}}
 		}))
-	cmd.Example = "  dona plugin cluster install bin/my-check --key signing.key"
+	cmd.Example = "  dona plugin cluster install bin/my-check"
 	cmd.Long = `The install, rollback and remove commands exit with 1 unless every member confirms the
 change. Their default --timeout is five minutes.`
 	return cmd
@@ -48,15 +46,12 @@ func keygenCommand(a *cliapp.App) *cobra.Command {
 plugins.signing_keys_file to the public key on each host and checker. No host is required.`,
 		Args: cliapp.Args("KEYFILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			public, private, keyErr := ed25519.GenerateKey(nil)
-			privateDER, privateErr := x509.MarshalPKCS8PrivateKey(private)
-			publicDER, publicErr := x509.MarshalPKIXPublicKey(public)
-			err := cmp.Or(keyErr, privateErr, publicErr)
+			public, private, err := ed25519.GenerateKey(nil)
 			if err == nil {
-				err = writeKey(args[0], "PRIVATE KEY", privateDER, 0o600)
+				err = signingkey.WritePrivate(args[0], private)
 			}
 			if err == nil {
-				if err = writeKey(args[0]+".pub", "PUBLIC KEY", publicDER, 0o644); err != nil {
+				if err = signingkey.WritePublic(args[0]+".pub", public); err != nil {
 					err = errors.Join(err, os.Remove(args[0]))
 				}
 			}
@@ -68,15 +63,6 @@ plugins.signing_keys_file to the public key on each host and checker. No host is
 				render.Clean("To trust it, copy "+args[0]+".pub to each host and checker and set plugins.signing_keys_file."))
 		},
 	}
-}
-
-// writeKey never replaces a file.
-func writeKey(name, kind string, der []byte, mode os.FileMode) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(pem.Encode(f, &pem.Block{Type: kind, Bytes: der}), f.Close())
 }
 
 func pinCommand(a *cliapp.App, verb, short, forceHelp string, request func(name string) *donav1.ChangePluginPinRequest) *cobra.Command {

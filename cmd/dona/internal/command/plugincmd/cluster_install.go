@@ -30,9 +30,9 @@ func clusterInstallCommand(a *cliapp.App) *cobra.Command {
 	var force bool
 	var command commandFlags
 	cmd := &cobra.Command{
-		Use:   "install SOURCE... --key FILE [--exec NAME [-- ARG...]]",
+		Use:   "install SOURCE... [--key FILE] [--exec NAME [-- ARG...]]",
 		Short: "Sign a plugin and install or upgrade it on every member",
-		Example: `  dona plugin cluster install bin/my-check --key signing.key
+		Example: `  dona plugin cluster install bin/my-check
   dona plugin cluster install --exec smoke smoke.sh --key signing.key -- {{canary}}`,
 		Long: `Sign a plugin, upload it and pin it for the cluster. Each host, and for a probe each
 checker, first tries it on current targets beside the old version. If one rejects it,
@@ -40,7 +40,10 @@ the old version keeps serving everywhere. The default --timeout is five minutes.
 
 Give one SOURCE per platform: a program, a script, a directory or NAME.tar.gz with a script
 called NAME, or https://...#sha256=HEX. A prefix such as linux_arm64= limits a script to a
-platform. Unless you use --as, a copy is run with --describe to read its name and version.`,
+platform. Unless you use --as, a copy is run with --describe to read its name and version.
+
+Without --key or DONA_PLUGIN_KEY, the key is plugin-signing.key next to the identity's
+directory, where dona-host init puts it, or else in /etc/dona, where dona setup does.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, sources []string) error {
 			m := &donav1.PluginManifest{Env: command.env, Networks: command.networks}
@@ -48,11 +51,12 @@ platform. Unless you use --as, a copy is run with --describe to read its name an
 				sources, m.Args = sources[:dash], sources[dash:]
 			}
 			parts := pluginIdentity.FindStringSubmatch(as)
-			switch keyFile = cmp.Or(keyFile, a.Getenv("DONA_PLUGIN_KEY")); {
+			keyFile, noKey := signingKeyFile(a, keyFile)
+			switch {
 			case len(sources) == 0:
 				return cliapp.Usagef("%s requires SOURCE; see %[1]s --help", cmd.CommandPath())
-			case keyFile == "":
-				return cliapp.Usagef("cluster plugins must be signed; set --key or DONA_PLUGIN_KEY (see dona plugin cluster keygen)")
+			case noKey != nil:
+				return noKey
 			case as != "" && (parts == nil || parts[1] == lock.KindCommand || command.name != ""):
 				return cliapp.Usagef("--as must be KIND/NAME@VERSION, such as probe/my-probe@1.2.0, and cannot be combined with --exec")
 			case command.name != "":
