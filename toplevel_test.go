@@ -1,5 +1,3 @@
-// Package dodona has no code. Its test keeps this directory small, and internal/repocheck
-// checks the rest of the repository.
 package dodona
 
 import (
@@ -9,6 +7,7 @@ import (
 	"testing"
 )
 
+// TestTopLevel keeps this directory small. internal/repocheck checks the rest of the repository.
 func TestTopLevel(t *testing.T) {
 	names, err := exec.Command("git", "ls-tree", "--name-only", "HEAD").Output()
 	if err != nil {
@@ -16,7 +15,7 @@ func TestTopLevel(t *testing.T) {
 	}
 	allowed := []string{
 		"builtin", "cmd", "docs", "examples", "host", "internal", "plugins", "proto", "sdk",
-		"LICENSE", "Makefile", "PLUGINS.md", "README.md", "buf.gen.yaml", "buf.yaml", "go.mod", "go.sum", "toplevel_test.go",
+		"LICENSE", "Makefile", "PLUGINS.md", "README.md", "buf.gen.yaml", "buf.yaml", "embed.go", "go.mod", "go.sum", "toplevel_test.go",
 	}
 	for name := range strings.FieldsSeq(string(names)) {
 		if !strings.HasPrefix(name, ".") && !slices.Contains(allowed, name) {

@@ -1,6 +1,7 @@
 package repocheck
 
 import (
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -39,6 +40,13 @@ func TestPublicPackages(t *testing.T) {
 		}
 		if path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
 			return nil
+		}
+		if path.Dir(name) == "." {
+			f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+			if err == nil && ast.FileExports(f) {
+				t.Errorf("%s exports a name: the root package only embeds files", name)
+			}
+			return err
 		}
 		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.PackageClauseOnly)
 		if err == nil && f.Name.Name != "main" {

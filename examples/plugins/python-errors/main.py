@@ -1,17 +1,13 @@
 #!/usr/bin/env python3
 """An analysis plugin that reports the canary's error rate minus stable's.
 
-docs/reference/plugin-protocol.md shows how to generate the plugin.v1 modules.
+To start your own, run: dona plugin new analysis NAME --lang python. To run this one, first
+generate the plugin.v1 modules as examples/README.md shows.
 """
 
-import json
 import math
-from typing import Any
 
-from plugin.v1.analysis_pb2 import EvaluateReply, EvaluateRequest
-from plugin.v1.lifecycle_pb2 import DescribeReply, Violation
-
-from server import serve
+from dodona.analysis import Call, Config, EvaluateReply, EvaluateRequest, Plugin, serve
 
 SCHEMA = {
     "type": "object",
@@ -20,19 +16,16 @@ SCHEMA = {
 }
 
 
-def validate(config: dict[str, Any]) -> list[Violation]:
-    violations = []
-    for key, value in config.items():
-        if key != "min_requests":
-            violations.append(Violation(path="/" + key, message="unknown field"))
-        elif not isinstance(value, float) or not value >= 1:
-            violations.append(Violation(path="/" + key, message="must be at least 1"))
-    return violations
+def validate(config: Config) -> dict[str, str]:
+    value = config.get("min_requests", 1)
+    if type(value) not in (int, float) or not value >= 1:
+        return {"min_requests": "must be at least 1"}
+    return {}
 
 
-def evaluate(request: EvaluateRequest, config: dict[str, Any]) -> EvaluateReply:
+def evaluate(request: EvaluateRequest, call: Call) -> EvaluateReply:
     canary, stable = request.canary, request.stable
-    if canary.requests < config.get("min_requests", 20):
+    if canary.requests < call.config.get("min_requests", 20):
         return EvaluateReply(detail="too few canary requests")  # no value: MISSING
     baseline = stable.errors / stable.requests if stable.requests else 0.0
     # Two standard deviations less, so that a few early errors do not roll back a healthy version.
@@ -41,13 +34,13 @@ def evaluate(request: EvaluateRequest, config: dict[str, Any]) -> EvaluateReply:
 
 
 if __name__ == "__main__":
-    description = DescribeReply(
+    plugin = Plugin(
         name="python-errors",
         version="0.1.0",
-        kind="KIND_ANALYSIS",
         summary="error rate of the canary minus that of stable",
-        config_schema=json.dumps(SCHEMA),
-        max_concurrency=8,
         capabilities=["replay"],
+        max_concurrency=8,
+        config_schema=SCHEMA,
+        validate=validate,
     )
-    serve(description, validate, evaluate)
+    serve(plugin, evaluate)

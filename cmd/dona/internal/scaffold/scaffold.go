@@ -1,96 +1,76 @@
-// Package scaffold generates a plugin's Go module for "dona plugin new": a working program, a
-// conformance test and a Makefile. It overwrites nothing and leaves nothing behind on failure.
+// Package scaffold generates a plugin's directory for "dona plugin new": a working program in Go,
+// Python or Node.js, the protocol's implementation and a Makefile. It overwrites nothing and
+// leaves nothing behind on failure.
 package scaffold
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"embed"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
-	"runtime/debug"
-	"strconv"
+	"slices"
 	"strings"
 	"text/template"
 
-	"github.com/dodona-project/dodona/sdk/shared/textfile"
+	_ "github.com/dodona-project/dodona" // sets pluginsources.FS
+	"github.com/dodona-project/dodona/internal/pluginsources"
 )
-
-// Module is what a plugin needs of this project.
-const Module = "github.com/dodona-project/dodona"
 
 // Kinds are the kinds of plugins that can be written.
 var Kinds = []string{"strategy", "analysis", "probe"}
 
-//go:embed templates
+// The languages in which plugins can be written. A strategy requires Go.
+const (
+	Go     = "go"
+	Python = "python"
+	Node   = "node"
+)
+
+// MainFiles has the file that the author edits, by language.
+var MainFiles = map[string]string{Go: "main.go", Python: "main.py", Node: "main.ts"}
+
+//go:embed templates/*/*.tmpl templates/python/build.py templates/node/build.js
 var templates embed.FS
 
-// Options say what is written.
+// Options specify what is written.
 type Options struct {
 	Kind     string // one of Kinds
 	Name     string // of the plugin and of its program
-	Module   string // path of the new module; empty = example.com/Name
-	Checkout string // folder with the source of this project, which the module is built with
-	Version  string // of this project, required by the module if Checkout is empty
-	API      bool   // an analysis that queries an HTTP API
+	Lang     string // empty = Go
+	Module   string // Go: path of the new module; empty = example.com/Name
+	Checkout string // Go: this project's source directory; empty = the module gets a copy of the SDK
+	API      bool   // Go: an analysis that queries an HTTP API
 }
 
-// OldSDK reports whether the checkout predates plugin.Replay and plugin.CheckError, which the
-// templates then omit.
-func (o Options) OldSDK() bool {
-	_, err := os.Stat(filepath.Join(o.Checkout, "sdk", "plugin", "check_error.go"))
-	return o.Checkout != "" && err != nil
+// project collects a plugin's files in memory, and the first error.
+type project struct {
+	Options
+	names   []string
+	content map[string][]byte
+	err     error
 }
 
-// goVersion is the go directive of this project's go.mod.
-const goVersion = "1.26.0"
-
-// OwnVersion returns the module version of this program, or "" if it was built from
-// sources that have none.
-func OwnVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Path != Module || !strings.HasPrefix(info.Main.Version, "v") || strings.HasSuffix(info.Main.Version, "+dirty") {
-		return ""
+// Write writes the plugin into dir, which must not exist. It returns the names of the entries of
+// dir, with a slash after those of directories.
+func Write(dir string, o Options) (entries []string, err error) {
+	o.Lang = cmp.Or(o.Lang, Go)
+	p := &project{Options: o, content: map[string][]byte{}}
+	switch o.Lang {
+	case Go:
+		p.addGo(dir)
+	case Python:
+		p.addPython()
+	case Node:
+		p.addNode()
+	default:
+		p.fail(fmt.Errorf("unknown language %q", o.Lang))
 	}
-	return info.Main.Version
-}
-
-// files are what is written, and from which template.
-func (o Options) files() [][2]string {
-	if o.API {
-		o.Kind += "-api"
-	}
-	return [][2]string{
-		{"main.go", o.Kind + ".go.tmpl"}, {"main_test.go", "main_test.go.tmpl"},
-		{"Makefile", "Makefile.tmpl"}, {".gitignore", "gitignore.tmpl"},
-	}
-}
-
-// Write writes the plugin into dir, which must not be there yet, and returns the
-// names of the files.
-func Write(dir string, o Options) (names []string, err error) {
-	if o.Module == "" {
-		o.Module = "example.com/" + o.Name
-	}
-	mod, sum, err := module(dir, o)
-	if err != nil {
-		return nil, err
-	}
-	content := map[string][]byte{"go.mod": mod, "go.sum": sum}
-	names = []string{"go.mod"}
-	if o.Checkout != "" {
-		names = append(names, "go.sum")
-	}
-	for _, f := range o.files() {
-		text, err := render(f[1], o)
-		if err != nil {
-			return nil, err
-		}
-		content[f[0]] = text
-		names = append(names, f[0])
+	if p.err != nil {
+		return nil, p.err
 	}
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err
@@ -100,122 +80,45 @@ func Write(dir string, o Options) (names []string, err error) {
 			_ = os.RemoveAll(dir)
 		}
 	}()
-	for _, name := range names {
-		if err := os.WriteFile(filepath.Join(dir, name), content[name], 0o644); err != nil {
+	for _, name := range p.names {
+		file := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			return nil, err
 		}
-	}
-	return names, nil
-}
-
-func render(name string, o Options) ([]byte, error) {
-	text, err := templates.ReadFile("templates/" + name)
-	if err != nil {
-		return nil, fmt.Errorf("find the template of a plugin of kind %q: %w", o.Kind, err)
-	}
-	t, err := template.New(name).Parse(string(text))
-	if err != nil {
-		return nil, fmt.Errorf("read a template: %w", err)
-	}
-	var b bytes.Buffer
-	if err := t.Execute(&b, o); err != nil {
-		return nil, fmt.Errorf("render a template: %w", err)
-	}
-	return b.Bytes(), nil
-}
-
-// ErrNoCheckout means that a folder does not hold the source of this project.
-var ErrNoCheckout = errors.New("has no go.mod for " + Module)
-
-// IsCheckout reports whether a folder holds the source of this project: nil, an
-// error that is ErrNoCheckout, or that of reading it.
-func IsCheckout(dir string) error {
-	text, err := textfile.ReadRaw(filepath.Join(dir, "go.mod"))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return ErrNoCheckout
-	case err != nil:
-		return err
-	}
-	line, _, _ := strings.Cut(string(text), "\n")
-	if strings.TrimSpace(line) != "module "+Module {
-		return ErrNoCheckout
-	}
-	return nil
-}
-
-// module makes go.mod and go.sum. They take over the versions that the checkout was
-// tested with, so that nothing has to be resolved and no tool has to look anything
-// up but the modules themselves.
-// Without a checkout there is only a go.mod, which the Makefile completes.
-func module(target string, o Options) (mod, sum []byte, err error) {
-	if o.Checkout == "" && o.Version != "" {
-		return fmt.Appendf(nil, "module %s\n\ngo %s\n\nrequire %s %s\n", o.Module, goVersion, Module, o.Version), nil, nil
-	}
-	dir, err := filepath.Abs(o.Checkout)
-	if err == nil {
-		err = IsCheckout(dir)
-	}
-	if err != nil {
-		return nil, nil, fmt.Errorf("%s: %w", o.Checkout, err)
-	}
-	theirs, err := textfile.ReadRaw(filepath.Join(dir, "go.mod"))
-	if err != nil {
-		return nil, nil, err
-	}
-	if sum, err = textfile.ReadRaw(filepath.Join(dir, "go.sum")); err != nil {
-		return nil, nil, err
-	}
-	var b bytes.Buffer
-	_, _ = fmt.Fprintf(&b, "module %s\n", o.Module)
-	var required []string
-	in := false
-	lines := bufio.NewScanner(bytes.NewReader(theirs))
-	for lines.Scan() {
-		line, _, _ := strings.Cut(lines.Text(), "//")
-		words := strings.Fields(line)
-		switch {
-		case len(words) == 2 && (words[0] == "go" || words[0] == "toolchain"):
-			_, _ = fmt.Fprintf(&b, "\n%s %s\n", words[0], words[1])
-		case len(words) == 2 && words[0] == "require" && words[1] == "(":
-			in = true
-		case len(words) == 1 && words[0] == ")":
-			in = false
-		case len(words) == 3 && words[0] == "require":
-			required = append(required, words[1]+" "+words[2])
-		case in && len(words) == 2:
-			required = append(required, words[0]+" "+words[1])
+		if err := os.WriteFile(file, p.content[name], 0o644); err != nil {
+			return nil, err
+		}
+		if entry := strings.SplitAfter(name, "/")[0]; !slices.Contains(entries, entry) {
+			entries = append(entries, entry)
 		}
 	}
-	_, _ = fmt.Fprintf(&b, "\nrequire %s v0.0.0\n\n", Module)
-	_, _ = fmt.Fprintf(&b, "// To build against another checkout: go mod edit -replace %s=DIR\nreplace %s => %s\n\n", Module, Module, quoted(relative(target, dir)))
-	_, _ = b.WriteString("require (\n")
-	for _, r := range required {
-		_, _ = fmt.Fprintf(&b, "\t%s // indirect\n", r)
-	}
-	_, _ = b.WriteString(")\n")
-	return b.Bytes(), sum, nil
+	return entries, nil
 }
 
-// quoted is a path as go.mod has it.
-func quoted(path string) string {
-	if strings.ContainsAny(path, " \t\"'`(),;[]{}=!") || strings.Contains(path, "//") {
-		return strconv.Quote(path)
-	}
-	return path
+func (p *project) fail(err error) {
+	p.err = cmp.Or(p.err, err)
 }
 
-// relative returns the path from the new module to the checkout. It stays absolute below
-// a symbolic link, where ".." depends on how the directory was entered.
-func relative(target, checkout string) string {
-	target, err := filepath.Abs(target)
+func (p *project) add(name string, content []byte) {
+	p.names = append(p.names, name)
+	p.content[name] = content
+}
+
+// source returns an embedded file of the repository.
+func (p *project) source(name string) []byte {
+	content, err := fs.ReadFile(pluginsources.FS, name)
+	p.fail(err)
+	return content
+}
+
+// render adds a file from one of the language's templates.
+func (p *project) render(name, from string) {
+	t, err := template.ParseFS(templates, path.Join("templates", p.Lang, from), "templates/shared/*.tmpl")
 	if err != nil {
-		return checkout
+		p.fail(fmt.Errorf("read the template of a plugin of kind %q: %w", p.Kind, err))
+		return
 	}
-	parent, _ := filepath.EvalSymlinks(filepath.Dir(target))
-	rel, err := filepath.Rel(target, checkout)
-	if err != nil || parent != filepath.Dir(target) {
-		return checkout
-	}
-	return filepath.ToSlash(rel)
+	var b bytes.Buffer
+	p.fail(t.Execute(&b, p.Options))
+	p.add(name, b.Bytes())
 }

@@ -81,6 +81,8 @@ func TestNothingIsOverwrittenOrLeft(t *testing.T) {
 	}
 	for name, o := range map[string]Options{
 		"no such kind":       {Kind: "filter", Name: "x", Checkout: checkout},
+		"no such language":   {Kind: "probe", Name: "x", Lang: "perl"},
+		"a Python strategy":  {Kind: "strategy", Name: "x", Lang: Python},
 		"not a checkout":     {Kind: "probe", Name: "x", Checkout: dir},
 		"a checkout of else": {Kind: "probe", Name: "x", Checkout: "../../../../examples/bench"},
 	} {
@@ -91,19 +93,5 @@ func TestNothingIsOverwrittenOrLeft(t *testing.T) {
 		if _, err := os.Stat(to); !os.IsNotExist(err) {
 			t.Errorf("%s left %s: %v", name, to, err)
 		}
-	}
-}
-
-func TestModuleWithoutACheckoutIsPortable(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "x")
-	if _, err := Write(dir, Options{Kind: "probe", Name: "x", Version: "v0.2.0"}); err != nil {
-		t.Fatal(err)
-	}
-	got, _ := os.ReadFile(filepath.Join(dir, "go.mod"))
-	if want := "module example.com/x\n\ngo " + goVersion + "\n\nrequire " + Module + " v0.2.0\n"; string(got) != want {
-		t.Errorf("go.mod:\n%s", got)
-	}
-	if own, _ := os.ReadFile(checkout + "/go.mod"); !strings.Contains(string(own), "\ngo "+goVersion+"\n") {
-		t.Error("goVersion differs from the project's go.mod")
 	}
 }

@@ -29,6 +29,11 @@ func runConformance(ctx context.Context, c conformanceOptions) (*conformanceResu
 		target = target.With(plugintest.Quick())
 	}
 	report, err := plugintest.Test(ctx, target)
+	if err == nil && c.rollouts != nil {
+		result := replayRollouts(ctx, target, c)
+		report.Results = append(report.Results, result)
+		report.Took += result.Took
+	}
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()

@@ -19,27 +19,28 @@ import (
 // moduleDirVariable names the Dodona source directory.
 const moduleDirVariable = "DONA_MODULE_DIR"
 
-// scriptAdvice is for users without a checkout.
-const scriptAdvice = "An analysis or a probe can also be a script, which requires no checkout: " +
-	"dona plugin install --plugin-dir DIR --exec NAME SCRIPT (see docs/guides/canary-checks.md)"
-
 // pluginName matches the plugin names that hosts accept.
 var pluginName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
 
 func newCommand(a *cliapp.App) *cobra.Command {
-	var checkout, module string
-	var api bool
+	var checkout string
+	var o scaffold.Options
 	cmd := &cobra.Command{
 		Use:   "new KIND NAME",
-		Short: "Create a Go module for a new plugin",
+		Short: "Create a plugin in Go, Python or Node.js",
 		Example: `  dona plugin new analysis my-check
-  cd my-check && make test`,
-		Long: `Create a plugin of KIND strategy, analysis or probe in a new directory NAME. The result is
-a Go module with a working program, a conformance test and a Makefile.
+  cd my-check && make test
+  dona plugin new probe my-probe --lang python`,
+		Long: `Create a plugin of KIND strategy, analysis or probe in a new directory NAME. It has a
+working program, the SDK or the protocol's implementation, and a Makefile. "make test"
+builds the single executable file bin/NAME and runs the conformance suite.
 
-The module requires the Dodona version of this program. If there is a source tree
-(--module-dir, DONA_MODULE_DIR, or the checkout whose bin/ contains this program), go.mod
-points to it with a relative "replace" directive instead.`,
+An analysis or a probe can also be written in Python or in TypeScript for Node.js.
+See docs/reference/writing-plugins.md for what each language requires.
+
+If there is a source tree (--module-dir, DONA_MODULE_DIR, or the checkout whose bin/
+contains this program), a Go module points to it with a relative "replace" directive,
+and gets no copy of the SDK.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := cliapp.Args("KIND", "NAME")(cmd, args); err != nil {
 				return err
@@ -52,17 +53,15 @@ points to it with a relative "replace" directive instead.`,
 			}
 			return nil
 		},
-		RunE: func(_ *cobra.Command, args []string) error {
-			o := scaffold.Options{Kind: args[0], Name: args[1], Module: module, API: api, Version: scaffold.OwnVersion()}
-			if api && o.Kind != "analysis" {
-				return cliapp.Usagef("--api applies only to analysis plugins")
-			}
-			if strings.ContainsAny(module, " \t\r\n\"'`()") {
-				return cliapp.Usagef("--module is %s: must be a module path such as example.com/my-check", limits.Quote(module))
-			}
-			var err error
-			if o.Checkout, err = findCheckout(a, checkout); err != nil {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			o.Kind, o.Name = args[0], args[1]
+			if err := checkNewOptions(cmd, o); err != nil {
 				return err
+			}
+			if o.Lang == scaffold.Go {
+				if o.Checkout, err = findCheckout(a, checkout); err != nil {
+					return err
+				}
 			}
 			files, err := scaffold.Write(o.Name, o)
 			switch {
@@ -71,21 +70,54 @@ points to it with a relative "replace" directive instead.`,
 			case err != nil:
 				return cliapp.Failf("OUTPUT", "plugin new: %v", err)
 			}
-			object := map[string]any{"dir": o.Name, "kind": o.Kind, "files": files, "module_dir": o.Checkout}
-			lines := []string{"wrote " + o.Name + "/: " + strings.Join(files, ", "), "build and test it:  cd " + o.Name + " && make test"}
-			if o.Checkout == "" {
-				lines = append(lines, scriptAdvice)
-			}
-			return a.PrintResult(object, lines...)
+			object := map[string]any{"dir": o.Name, "kind": o.Kind, "lang": o.Lang, "files": files, "module_dir": o.Checkout}
+			return a.PrintResult(object, nextSteps(o, files)...)
 		},
 	}
+	cmd.Flags().StringVar(&o.Lang, "lang", scaffold.Go, "language: go, python or node")
 	cmd.Flags().StringVar(&checkout, "module-dir", "", "Dodona source directory (default $"+moduleDirVariable+", or the checkout whose bin/ contains this program)")
-	cmd.Flags().BoolVar(&api, "api", false, "write an analysis that queries an HTTP API with a key")
-	cmd.Flags().StringVar(&module, "module", "", "path of the new module (default example.com/NAME)")
+	cmd.Flags().BoolVar(&o.API, "api", false, "write an analysis that queries an HTTP API with a key")
+	cmd.Flags().StringVar(&o.Module, "module", "", "path of the new module (default example.com/NAME)")
 	return cmd
 }
 
-// findCheckout finds the source that a new plugin is built with; empty if none is required.
+func checkNewOptions(cmd *cobra.Command, o scaffold.Options) error {
+	switch {
+	case scaffold.MainFiles[o.Lang] == "":
+		return cliapp.Usagef("--lang is %s: must be go, python or node", limits.Quote(o.Lang))
+	case o.API && o.Kind != "analysis":
+		return cliapp.Usagef("--api applies only to analysis plugins")
+	case strings.ContainsAny(o.Module, " \t\r\n\"'`()"):
+		return cliapp.Usagef("--module is %s: must be a module path such as example.com/my-check", limits.Quote(o.Module))
+	case o.Lang == scaffold.Go:
+		return nil
+	case o.Kind == "strategy":
+		return cliapp.Usagef("--lang %s supports analysis and probe plugins; omit --lang to write a strategy in Go", o.Lang)
+	}
+	for _, flag := range []string{"api", "module", "module-dir"} {
+		if cmd.Flags().Changed(flag) {
+			return cliapp.Usagef("--%s applies only to --lang go", flag)
+		}
+	}
+	return nil
+}
+
+// nextSteps lists the new files, and the commands that put the plugin to use.
+func nextSteps(o scaffold.Options, files []string) []string {
+	use := "dona policy set SERVICE --" + o.Kind + " " + o.Name
+	if o.Kind == "analysis" {
+		use = "dona rollout start SERVICE --canary v2 --stable v1 --provider errors=" + o.Name + " --max errors=0.05"
+	}
+	return []string{
+		"wrote " + o.Name + "/: " + strings.Join(files, ", "),
+		"your function:      " + o.Name + "/" + scaffold.MainFiles[o.Lang],
+		"build and test it:  cd " + o.Name + " && make test",
+		"run it:             cp bin/" + o.Name + " DATA_DIR/plugins/  (dona-host --dev; for other hosts, see dona plugin cluster install)",
+		"use it:             " + use,
+	}
+}
+
+// findCheckout returns the source tree that a Go plugin is built with, or "" if there is none.
 func findCheckout(a *cliapp.App, dir string) (string, error) {
 	source := "--module-dir"
 	if dir == "" {
@@ -107,10 +139,7 @@ func findCheckout(a *cliapp.App, dir string) (string, error) {
 	}
 	dir = filepath.Dir(filepath.Dir(self))
 	if err != nil || scaffold.IsCheckout(dir) != nil {
-		if scaffold.OwnVersion() != "" {
-			return "", nil //nolint:nilerr // the module is downloaded instead
-		}
-		return "", cliapp.Configf("plugin new: cannot find the Dodona source tree; set --module-dir or %s. %s", moduleDirVariable, scriptAdvice)
+		return "", nil //nolint:nilerr // the plugin gets a copy of the SDK instead
 	}
 	return dir, nil
 }
