@@ -14,7 +14,7 @@ func (p *project) addNode() {
 	p.render("tsconfig.json", "tsconfig.json.tmpl")
 	p.render("Makefile", "Makefile.tmpl")
 	p.render(".gitignore", "gitignore.tmpl")
-	for _, name := range []string{"server", "certificate", "protocol", p.Kind} {
+	for _, name := range []string{"definition", "server", "certificate", "protocol", p.Kind} {
 		p.add("dodona/"+name+".js", p.source(nodeExample+"dodona/"+name+".js"))
 	}
 	p.render("dodona/build.js", "build.js")

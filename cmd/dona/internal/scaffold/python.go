@@ -20,7 +20,7 @@ func (p *project) addPython() {
 	p.render("Makefile", "Makefile.tmpl")
 	p.render(".flake8", "flake8.tmpl")
 	p.render(".gitignore", "gitignore.tmpl")
-	for _, name := range []string{"__init__", "server", p.Kind} {
+	for _, name := range []string{"__init__", "definition", "server", p.Kind} {
 		p.add("dodona/"+name+".py", p.source(pythonExample+"dodona/"+name+".py"))
 	}
 	p.render("dodona/build.py", "build.py")

@@ -1,10 +1,10 @@
 'use strict';
 // Serves a function as an analysis plugin.
 
-const { run } = require('./server');
+const { run } = require('./definition');
 
-/** @typedef {import('./server').Call} Call */
-/** @typedef {import('./server').Config} Config */
+/** @typedef {import('./definition').Call} Call */
+/** @typedef {import('./definition').Config} Config */
 /** @typedef {import('./generated/plugin/v1/EvaluateRequest').EvaluateRequest__Output} EvaluateRequest */
 /** @typedef {import('./generated/plugin/v1/EvaluateReply').EvaluateReply} EvaluateReply */
 
@@ -13,7 +13,7 @@ const MAX_EVIDENCE = 96 << 10;
 
 /**
  * Runs the plugin until the host stops it. No reply or an exception counts as MISSING.
- * @param {import('./server').Plugin} plugin
+ * @param {import('./definition').Plugin} plugin
  * @param {(request: EvaluateRequest, call: Call) => EvaluateReply | undefined | Promise<EvaluateReply | undefined>} evaluate
  */
 exports.serve = (plugin, evaluate) => run(plugin, {

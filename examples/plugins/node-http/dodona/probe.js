@@ -1,11 +1,11 @@
 'use strict';
 // Serves a function as a probe plugin.
 
+const { run } = require('./definition');
 const { milliseconds } = require('./protocol');
-const { run } = require('./server');
 
-/** @typedef {import('./server').Call} Call */
-/** @typedef {import('./server').Config} Config */
+/** @typedef {import('./definition').Call} Call */
+/** @typedef {import('./definition').Config} Config */
 /** @typedef {import('./generated/plugin/v1/CheckRequest').CheckRequest__Output} CheckRequest */
 /** @typedef {import('./generated/plugin/v1/CheckReply').CheckReply} CheckReply */
 
@@ -52,7 +52,7 @@ exports.checkError = (error, { signal }) => {
 /**
  * Runs the plugin until the host stops it. No reply or an exception counts as INCONCLUSIVE. The
  * call's signal aborts at the check's timeout. A reply without a latency gets the call's duration.
- * @param {import('./server').Plugin} plugin
+ * @param {import('./definition').Plugin} plugin
  * @param {(request: CheckRequest, call: Call) => CheckReply | undefined | Promise<CheckReply | undefined>} check
  */
 exports.serve = (plugin, check) => run(plugin, {

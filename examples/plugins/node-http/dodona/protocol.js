@@ -3,7 +3,6 @@
 
 const fs = require('node:fs');
 const path = require('node:path');
-const loader = require('@grpc/proto-loader');
 
 // The types that a plugin's build generates must use the same options.
 const OPTIONS = { longs: Number, enums: String, defaults: true, oneofs: true };
@@ -15,6 +14,7 @@ const OPTIONS = { longs: Number, enums: String, defaults: true, oneofs: true };
  * @type {(kind: string) => Record<string, any>}
  */
 exports.load = (kind) => {
+  const loader = require('@grpc/proto-loader'); // not required for --describe
   const bundled = process.env.BUNDLED_PROTOCOL;
   if (bundled) return loader.fromJSON(JSON.parse(bundled), OPTIONS);
   const dir = ['../proto', '../../../../proto'].map((name) => path.join(__dirname, name)).find((name) => fs.existsSync(name));

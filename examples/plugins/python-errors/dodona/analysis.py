@@ -5,9 +5,8 @@ from typing import Optional
 
 from dona.v1.control_pb2 import VERDICT_BREACH, VERDICT_MISSING, VERDICT_PASS
 from plugin.v1.analysis_pb2 import EvaluateReply, EvaluateRequest
-from plugin.v1.lifecycle_pb2 import KIND_ANALYSIS
 
-from .server import Call, Config, Method, Plugin, run
+from .definition import Call, Config, Method, Plugin, run
 
 __all__ = [
     "VERDICT_BREACH",
@@ -36,4 +35,4 @@ def serve(
         reply.evidence = reply.evidence[:MAX_EVIDENCE]
         return reply
 
-    run(plugin, Method(KIND_ANALYSIS, "plugin.v1.Analysis", "Evaluate", EvaluateRequest, handle))
+    run(plugin, Method("KIND_ANALYSIS", "plugin.v1.Analysis", "Evaluate", EvaluateRequest, handle))

@@ -10,10 +10,9 @@ from http.client import BadStatusLine, IncompleteRead, LineTooLong
 from typing import Optional
 
 from controlplane.v1 import controlplane_pb2 as pb
-from plugin.v1.lifecycle_pb2 import KIND_PROBE
 from plugin.v1.probe_pb2 import CheckReply, CheckRequest
 
-from .server import Call, Config, Method, Plugin, run
+from .definition import Call, Config, Method, Plugin, run
 
 __all__ = [
     "Call",
@@ -83,4 +82,4 @@ def serve(plugin: Plugin, check: Callable[[CheckRequest, Call], Optional[CheckRe
             reply.latency.FromNanoseconds(int((time.monotonic() - began) * 1e9))
         return reply
 
-    run(plugin, Method(KIND_PROBE, "plugin.v1.Probe", "Check", CheckRequest, handle))
+    run(plugin, Method("KIND_PROBE", "plugin.v1.Probe", "Check", CheckRequest, handle))

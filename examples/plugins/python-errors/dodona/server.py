@@ -1,8 +1,7 @@
-"""What all kinds of plugin share: handshake, lifecycle, logging and shutdown."""
+"""The gRPC server of every kind of plugin: handshake, lifecycle, logging and shutdown."""
 
 import base64
 import contextlib
-import dataclasses
 import datetime
 import io
 import json
@@ -13,9 +12,9 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Optional
+from typing import Any
 
 import grpc
 from cryptography import x509
@@ -26,7 +25,7 @@ from google.protobuf import json_format
 from google.protobuf.duration_pb2 import Duration
 from plugin.v1 import lifecycle_pb2 as pb
 
-Config = dict[str, Any]
+from .definition import Call, Config, Method, Plugin, describe
 
 MAX_INSTANCES = 16384
 MAX_CALL_SECONDS = 1800
@@ -36,46 +35,6 @@ OPTIONS = [
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.min_ping_interval_without_data_ms", 10000),
 ]
-
-
-@dataclasses.dataclass(frozen=True)
-class Plugin:
-    """What a plugin reports about itself, and the configuration that it accepts."""
-
-    name: str
-    version: str
-    summary: str = ""
-    # For an analysis: "verdict", "preflight" and "replay".
-    capabilities: Sequence[str] = ()
-    max_concurrency: int = 64
-    # A JSON Schema. Fields that are not among its "properties" are rejected.
-    config_schema: Optional[dict[str, Any]] = None
-    # Returns a message for each invalid field of a configuration, by the field's name.
-    validate: Optional[Callable[[Config], dict[str, str]]] = None
-
-
-@dataclasses.dataclass(frozen=True)
-class Call:
-    """The configuration and the deadline of one call."""
-
-    config: Config
-    deadline: float  # on the clock of time.monotonic
-
-    @property
-    def timeout(self) -> float:
-        """The seconds that are left. Pass it to everything that blocks."""
-        return max(0.001, self.deadline - time.monotonic())
-
-
-@dataclasses.dataclass(frozen=True)
-class Method:
-    """The one RPC of a kind of plugin."""
-
-    kind: int
-    service: str
-    name: str
-    request_type: Any
-    handle: Callable[[Any, Call], Any]
 
 
 class Server:
@@ -266,30 +225,9 @@ def start_logging() -> None:
     logging.captureWarnings(True)
 
 
-def describe(plugin: Plugin, method: Method) -> pb.DescribeReply:
-    return pb.DescribeReply(
-        name=plugin.name,
-        version=plugin.version,
-        kind=method.kind,
-        summary=plugin.summary,
-        capabilities=plugin.capabilities,
-        max_concurrency=plugin.max_concurrency,
-        config_schema=json.dumps(plugin.config_schema) if plugin.config_schema else "",
-    )
-
-
-def run(plugin: Plugin, method: Method) -> None:
-    """Runs the plugin until the host exits or stops it."""
-    description = describe(plugin, method)
-    if sys.argv[1:] == ["--describe"]:
-        print(json_format.MessageToJson(description))
-        return
-    if os.environ.get("DONA_PLUGIN") != "dona-plugin-v1":
-        print("This is a Dodona plugin. Run it with --describe for details.", file=sys.stderr)
-        sys.exit(2)
-    if "1" not in os.environ["PLUGIN_PROTOCOL_VERSIONS"].split(","):
-        sys.exit("the host no longer supports plugin protocol 1: upgrade this plugin")
-
+def listen(plugin: Plugin, method: Method) -> None:
+    """Serves the host until it exits or stops the plugin."""
+    description = json_format.ParseDict(describe(plugin, method), pb.DescribeReply())
     start_logging()
     server = Server(plugin, method)
     signals = signal_pipe()
