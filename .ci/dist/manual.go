@@ -6,19 +6,24 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
+	"slices"
 	"strings"
 )
 
 //go:embed moved-pages.txt
 var movedPages string
 
-// addManual adds the manual and the deployment files that it refers to. Installed units and
-// released programs name pages that have moved, so each old path gets a page with a link.
+// addManual adds the manual, and the examples and .proto files that it links to. Installed units
+// and released programs name pages that have moved, so each old path gets a page with a link.
 func (t tree) addManual(dir string) error {
-	for _, name := range []string{"README.md", "PLUGINS.md", "docs", deployDir} {
+	for _, name := range []string{"README.md", "PLUGINS.md", "docs"} {
 		if err := t.add(path.Join(dir, name), name); err != nil {
 			return err
 		}
+	}
+	if err := t.addLinkedSources(dir); err != nil {
+		return err
 	}
 	for line := range strings.Lines(movedPages) {
 		if strings.HasPrefix(line, "#") {
@@ -38,6 +43,42 @@ func (t tree) addManual(dir string) error {
 		if err != nil {
 			return fmt.Errorf("moved-pages.txt: %w", err)
 		}
+	}
+	return nil
+}
+
+// addLinkedSources adds the .proto files, and the examples without their tests and without what
+// running them has left in the checkout.
+func (t tree) addLinkedSources(dir string) error {
+	sources := tree{}
+	for _, name := range []string{"examples", "proto"} {
+		if err := sources.add(name, name); err != nil {
+			return err
+		}
+	}
+	ignored := git("ls-files", "--others", "--ignored", "--exclude-standard", "--directory", "examples")
+	for name, e := range sources {
+		isIgnored := slices.ContainsFunc(ignored, func(prefix string) bool {
+			return name == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(name, prefix)
+		})
+		if isIgnored || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		if strings.HasPrefix(name, "proto/") && path.Ext(name) != ".proto" {
+			continue
+		}
+		info, err := os.Stat(name)
+		if err != nil {
+			return err
+		}
+		if info.Mode()&0o100 != 0 {
+			e.mode = 0o755
+		}
+		// A symbolic link is shipped as a copy of its target.
+		if e.source, err = filepath.EvalSymlinks(name); err != nil {
+			return err
+		}
+		t[path.Join(dir, name)] = e
 	}
 	return nil
 }

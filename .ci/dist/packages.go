@@ -81,7 +81,7 @@ func (r *release) packageContents(p platform, format string) (contents files.Con
 				return nil, err
 			}
 		}
-		add(name, e.source, files.TypeFile, 0o644)
+		add(name, e.source, files.TypeFile, fs.FileMode(cmp.Or(e.mode, 0o644)))
 	}
 	return contents, nil
 }
