@@ -7545,11 +7545,12 @@ type ServiceHealth struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Summary       string                 `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
 	Failing       bool                   `protobuf:"varint,2,opt,name=failing,proto3" json:"failing,omitempty"`
-	Causes        []string               `protobuf:"bytes,3,rep,name=causes,proto3" json:"causes,omitempty"`   // each with advice
-	Alarms        []string               `protobuf:"bytes,4,rep,name=alarms,proto3" json:"alarms,omitempty"`   // this host's, about the service or the store
-	Outage        *Outage                `protobuf:"bytes,5,opt,name=outage,proto3" json:"outage,omitempty"`   // absent if there is none
-	Callers       []*CallerStatus        `protobuf:"bytes,6,rep,name=callers,proto3" json:"callers,omitempty"` // at most 32, of the last hour
-	Errors        []*EndpointError       `protobuf:"bytes,7,rep,name=errors,proto3" json:"errors,omitempty"`   // the latest of each endpoint; at most 32, of the last 5 minutes or the outage
+	Causes        []string               `protobuf:"bytes,3,rep,name=causes,proto3" json:"causes,omitempty"`          // each with advice
+	Alarms        []string               `protobuf:"bytes,4,rep,name=alarms,proto3" json:"alarms,omitempty"`          // this host's, about the service or the store
+	Outage        *Outage                `protobuf:"bytes,5,opt,name=outage,proto3" json:"outage,omitempty"`          // absent if there is none
+	Callers       []*CallerStatus        `protobuf:"bytes,6,rep,name=callers,proto3" json:"callers,omitempty"`        // at most 32, of the last hour
+	Errors        []*EndpointError       `protobuf:"bytes,7,rep,name=errors,proto3" json:"errors,omitempty"`          // the latest of each endpoint; at most 32, of the last 5 minutes or the outage
+	Unroutable    uint64                 `protobuf:"varint,8,opt,name=unroutable,proto3" json:"unroutable,omitempty"` // requests for which callers had no endpoint in the last minute
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7631,6 +7632,13 @@ func (x *ServiceHealth) GetErrors() []*EndpointError {
 		return x.Errors
 	}
 	return nil
+}
+
+func (x *ServiceHealth) GetUnroutable() uint64 {
+	if x != nil {
+		return x.Unroutable
+	}
+	return 0
 }
 
 // A period in which at least 90% of the requests failed or had no endpoint.
@@ -11125,7 +11133,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06health\x18\x12 \x01(\v2\x16.dona.v1.ServiceHealthR\x06health\x1a@\n" +
 	"\x12VariantImagesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9d\x02\n" +
 	"\rServiceHealth\x12\x18\n" +
 	"\asummary\x18\x01 \x01(\tR\asummary\x12\x18\n" +
 	"\afailing\x18\x02 \x01(\bR\afailing\x12\x16\n" +
@@ -11133,7 +11141,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x06alarms\x18\x04 \x03(\tR\x06alarms\x12'\n" +
 	"\x06outage\x18\x05 \x01(\v2\x0f.dona.v1.OutageR\x06outage\x12/\n" +
 	"\acallers\x18\x06 \x03(\v2\x15.dona.v1.CallerStatusR\acallers\x12.\n" +
-	"\x06errors\x18\a \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\"\xae\x01\n" +
+	"\x06errors\x18\a \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\x12\x1e\n" +
+	"\n" +
+	"unroutable\x18\b \x01(\x04R\n" +
+	"unroutable\"\xae\x01\n" +
 	"\x06Outage\x12\x1d\n" +
 	"\n" +
 	"since_unix\x18\x01 \x01(\x03R\tsinceUnix\x12\x1b\n" +

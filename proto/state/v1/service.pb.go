@@ -2343,6 +2343,7 @@ type CallerLog struct {
 	Callers       []*v1.CallerStatus     `protobuf:"bytes,1,rep,name=callers,proto3" json:"callers,omitempty"`
 	Errors        []*v1.EndpointError    `protobuf:"bytes,2,rep,name=errors,proto3" json:"errors,omitempty"` // oldest first
 	Outage        *v1.Outage             `protobuf:"bytes,3,opt,name=outage,proto3" json:"outage,omitempty"`
+	Unroutable    map[int64]uint64       `protobuf:"bytes,4,rep,name=unroutable,proto3" json:"unroutable,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // requests without an endpoint in the last minute, by the Unix time of their slot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2394,6 +2395,13 @@ func (x *CallerLog) GetErrors() []*v1.EndpointError {
 func (x *CallerLog) GetOutage() *v1.Outage {
 	if x != nil {
 		return x.Outage
+	}
+	return nil
+}
+
+func (x *CallerLog) GetUnroutable() map[int64]uint64 {
+	if x != nil {
+		return x.Unroutable
 	}
 	return nil
 }
@@ -2805,11 +2813,17 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\buntil_ms\x18\x03 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06inputs\x18\x04 \x01(\fR\x06inputs\x12\x1d\n" +
 	"\n" +
-	"refresh_ms\x18\x05 \x01(\x03R\trefreshMs\"\x95\x01\n" +
+	"refresh_ms\x18\x05 \x01(\x03R\trefreshMs\"\x99\x02\n" +
 	"\tCallerLog\x12/\n" +
 	"\acallers\x18\x01 \x03(\v2\x15.dona.v1.CallerStatusR\acallers\x12.\n" +
 	"\x06errors\x18\x02 \x03(\v2\x16.dona.v1.EndpointErrorR\x06errors\x12'\n" +
-	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outage\":\n" +
+	"\x06outage\x18\x03 \x01(\v2\x0f.dona.v1.OutageR\x06outage\x12C\n" +
+	"\n" +
+	"unroutable\x18\x04 \x03(\v2#.state.v1.CallerLog.UnroutableEntryR\n" +
+	"unroutable\x1a=\n" +
+	"\x0fUnroutableEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x03R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\":\n" +
 	"\bWatchers\x12.\n" +
 	"\x06groups\x18\x01 \x03(\v2\x16.state.v1.WatcherGroupR\x06groups\"\xa8\x03\n" +
 	"\fWatcherGroup\x12\x12\n" +
@@ -2843,7 +2857,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -2880,75 +2894,77 @@ var file_state_v1_service_proto_goTypes = []any{
 	nil,                            // 32: state.v1.LastResortState.ServedMsEntry
 	nil,                            // 33: state.v1.VariantHistory.SyncedEntry
 	nil,                            // 34: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 35: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 36: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 37: dona.v1.Endpoint
-	(*Suspicions)(nil),             // 38: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 39: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 40: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 41: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 42: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 43: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 44: state.v1.Leftovers
-	(*Histogram)(nil),              // 45: state.v1.Histogram
-	(*v1.FlagRule)(nil),            // 46: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 47: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 48: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 49: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 50: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 51: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 52: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 53: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 54: dona.v1.SyncVariantsRequest
+	nil,                            // 35: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 36: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 37: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 38: dona.v1.Endpoint
+	(*Suspicions)(nil),             // 39: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 40: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 41: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 42: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 43: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 44: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 45: state.v1.Leftovers
+	(*Histogram)(nil),              // 46: state.v1.Histogram
+	(*v1.FlagRule)(nil),            // 47: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 48: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 49: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 50: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 51: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 52: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 53: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 54: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 55: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	36, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	37, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	37, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	38, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
 	31, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
 	32, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	37, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	38, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	18, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
 	33, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
 	34, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
 	17, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	38, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	39, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	39, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	40, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
 	15, // 16: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	40, // 17: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	41, // 17: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
 	16, // 18: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	41, // 19: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	41, // 20: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	42, // 21: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	42, // 19: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	42, // 20: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	43, // 21: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
 	0,  // 22: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	43, // 23: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	44, // 24: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	45, // 25: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	46, // 26: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	47, // 27: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	44, // 23: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	45, // 24: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	46, // 25: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	47, // 26: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	48, // 27: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
 	21, // 28: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
 	21, // 29: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	46, // 30: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	47, // 31: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	48, // 32: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	47, // 30: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	48, // 31: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	49, // 32: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
 	24, // 33: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	49, // 34: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	50, // 35: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	51, // 36: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	52, // 37: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	53, // 38: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	30, // 39: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	35, // 40: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	54, // 41: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	50, // 34: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	51, // 35: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	52, // 36: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	53, // 37: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	54, // 38: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	35, // 39: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	30, // 40: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	36, // 41: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	55, // 42: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -2966,7 +2982,7 @@ func file_state_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   35,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -87,6 +87,27 @@ func TestOutageAlarm(t *testing.T) {
 	}
 }
 
+func TestRequestsWithoutAnEndpointAreCountedOutsideAnOutage(t *testing.T) {
+	twoHosts(t, func(t *testing.T, a, b *Tracker) {
+		for range 10 {
+			r := calls(9, 0)
+			r.Unroutable = 3
+			a.Observe(r)
+			b.Observe(r)
+			time.Sleep(time.Second)
+		}
+		time.Sleep(2 * flushInterval)
+		h := explain(t, a, released{}, "")
+		if h.Outage != nil || h.Unroutable != 60 || !strings.HasSuffix(h.Summary, "; callers had no endpoint for 60 more") {
+			t.Errorf("got %v", h)
+		}
+		time.Sleep(unroutableTTL)
+		if h := explain(t, a, released{}, ""); h.Unroutable != 0 {
+			t.Errorf("a minute later, got %v", h)
+		}
+	})
+}
+
 func TestLogIsBoundedAndExpires(t *testing.T) {
 	twoHosts(t, func(t *testing.T, a, _ *Tracker) {
 		for i := range 1000 {

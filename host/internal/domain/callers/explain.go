@@ -51,6 +51,9 @@ func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.
 	if bad(log.Outage) >= minFailures {
 		d.Outage = log.Outage
 	}
+	for _, count := range log.Unroutable {
+		d.Unroutable += count
+	}
 	d.summarize()
 	for _, variant := range d.expected(weights) {
 		if d.eligible(variant) {
@@ -95,6 +98,9 @@ func (d diagnosis) summarize() {
 		if d.Summary = fmt.Sprintf("%d of %d requests failed in the last minute", failed, requests); abandoned > 0 {
 			d.Summary += fmt.Sprintf(", and callers gave up on %d", abandoned)
 		}
+	}
+	if d.Outage == nil && d.Unroutable > 0 {
+		d.Summary += fmt.Sprintf("; callers had no endpoint for %d more", d.Unroutable)
 	}
 }
 

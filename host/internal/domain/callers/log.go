@@ -3,6 +3,7 @@ package callers
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -20,6 +21,10 @@ const (
 	callerTTL  = time.Hour
 	failureTTL = 5 * time.Minute // of errors, and of an outage without further requests, unless it has an alarm
 
+	// Requests without an endpoint are counted in slots, for the same minute as the other requests.
+	unroutableSlot = 5 // seconds
+	unroutableTTL  = time.Minute
+
 	outageRate  = 0.9
 	minFailures = 3
 	alarmAfter  = 10 * time.Second
@@ -35,6 +40,7 @@ func load(tx store.ReadTx, service string) (*statev1.CallerLog, error) {
 		return new(statev1.CallerLog), nil
 	}
 	log.Callers = slices.DeleteFunc(log.Callers, func(c *donav1.CallerStatus) bool { return age(c.LastReportUnix) > callerTTL })
+	maps.DeleteFunc(log.Unroutable, func(slot int64, _ uint64) bool { return age(slot) > unroutableTTL })
 	alarm := log.Outage.GetAlarm()
 	log.Errors = slices.DeleteFunc(log.Errors, func(e *donav1.EndpointError) bool {
 		ofAlarm := alarm && e.Unix >= log.Outage.SinceUnix
@@ -88,12 +94,23 @@ func merge(log, news *statev1.CallerLog) {
 		addError(log, e)
 	}
 	if latest := news.Outage; latest != nil {
+		addUnroutable(log, latest)
 		log.Outage = sum(log.Outage, latest)
 		log.Outage.Alarm = deservesAlarm(log.Outage)
 		if 2*bad(latest) < latest.Requests || float64(bad(log.Outage)) < outageRate*float64(log.Outage.Requests) {
 			log.Outage = nil
 		}
 	}
+}
+
+func addUnroutable(log *statev1.CallerLog, counts *donav1.Outage) {
+	if counts.Unroutable == 0 {
+		return
+	}
+	if log.Unroutable == nil {
+		log.Unroutable = map[int64]uint64{}
+	}
+	log.Unroutable[counts.LastUnix-counts.LastUnix%unroutableSlot] += counts.Unroutable
 }
 
 // addCaller keeps the callers that reported last.
