@@ -11,6 +11,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/internal/domain/processes"
+	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -26,7 +27,11 @@ func (c *Controller) missing(tx store.ReadTx, d *statev1.DeploymentState) ([]str
 			d.GetVariant(), n, d.GetSpec().GetReleaseId())}, err
 	}
 	if d.GetSpec().GetStrategy() == canary {
-		return nil, nil // each step of its rollout waits for capacity
+		return nil, nil // its rollout waits for capacity and for the plan
+	}
+	excluded, err := planner.LoadExclusion(tx, c.o.Plane, d.GetService(), d.GetVariant())
+	if err != nil || excluded != "" {
+		return []string{excluded}, err
 	}
 	return c.missingCapacity(tx, d)
 }

@@ -75,6 +75,10 @@ func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
 		d.Refused = fmt.Sprintf("the canary %s has no eligible endpoint", limits.Quote(s.Plan.Canary))
 		return
 	}
+	if e.fleet.CanaryExcluded != "" {
+		d.Refused = e.fleet.CanaryExcluded
+		return
+	}
 	d.Missing = missing(d.Checks, e)
 	d.Verified = s.inStep() && s.timeLeft() == 0 && s.measuredToEnd(e.Results) && len(d.Missing) == 0
 	switch {

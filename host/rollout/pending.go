@@ -37,6 +37,9 @@ func (d *Decision) prepare(e Evidence, served time.Duration, now time.Time) {
 // blockers lists what keeps a canary with an eligible endpoint from its first step.
 // queries are the checks of the plan's queries.
 func (s State) blockers(queries []Check, e Evidence) (blockers []Check) {
+	if e.fleet.CanaryExcluded != "" {
+		return []Check{endpointCheck(e.fleet.CanaryExcluded)}
+	}
 	if c, short := s.capacityCheck(e); short && c.Verdict != Pass {
 		return []Check{c}
 	}

@@ -202,6 +202,9 @@ func reason(s State, e Evidence, st *donav1.RolloutStatus) string {
 	if s.controlSplit {
 		b.WriteString("; traffic is split evenly to compare with stable")
 	}
+	if e.fleet.CanaryExcluded != "" {
+		b.WriteString("; " + e.fleet.CanaryExcluded)
+	}
 	if n := e.fleet.Disconnected; n > 0 {
 		fmt.Fprintf(&b, "; canary endpoints recently lost, possibly crashed: %d", n)
 	}

@@ -183,7 +183,8 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 	}
 	d.Missing = missing(d.Checks, e)
 	lacking := withoutRunning(d.Missing)
-	unmeasured := e.Endpoints == 0 || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.effects.NoData })
+	unreachable := e.Endpoints == 0 || e.fleet.CanaryExcluded != ""
+	unmeasured := unreachable || slices.ContainsFunc(d.Checks, func(c Check) bool { return c.effects.NoData })
 	if s.Phase == Progressing {
 		n.Dwell += served
 		if unmeasured {
@@ -422,11 +423,18 @@ func missing(checks []Check, e Evidence) []Check {
 		}
 	}
 	if e.Endpoints == 0 {
-		out = append(out, Check{Name: "canary endpoint", Provider: verdict.Provider, Verdict: Missing, Detail: "the canary has no eligible endpoint"})
+		out = append(out, endpointCheck("the canary has no eligible endpoint"))
+	} else if e.fleet.CanaryExcluded != "" {
+		out = append(out, endpointCheck(e.fleet.CanaryExcluded))
 	} else if n := e.fleet.Disconnected; n > 0 {
-		out = append(out, Check{Name: "canary endpoint", Provider: verdict.Provider, Verdict: Missing, Detail: fmt.Sprintf("%d recently lost, possibly crashed", n)})
+		out = append(out, endpointCheck(fmt.Sprintf("%d recently lost, possibly crashed", n)))
 	}
 	return out
+}
+
+// endpointCheck holds a rollout whose canary cannot be given traffic.
+func endpointCheck(detail string) Check {
+	return Check{Name: "canary endpoint", Provider: verdict.Provider, Verdict: Missing, Detail: detail}
 }
 
 func listMissing(checks []Check) string {

@@ -8,8 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/planweight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
@@ -61,7 +63,9 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 		fitToEndpoints(configured.Weights, c, history)
 		fitToEndpoints(c.Weights, c, history)
 	}
+	excluded := exclusionNote(c)
 	if policy.LastResortDisabled {
+		s.degraded = excluded
 		failOver(c)
 		return nil
 	}
@@ -73,8 +77,9 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	if w := configured.Weights; configured.RolloutId != "" && len(w) > 0 && (w[0].UnderAnalysis || w[0].Standby) {
 		r.Canary = w[0].Variant
 	}
-	s.degraded = s.fallBack(r)
-	if len(r.Endpoints)+len(r.Variants) == 0 {
+	s.degraded = cmp.Or(s.fallBack(r), excluded)
+	// Even an empty last resort permits the endpoints that the plan excludes.
+	if len(r.Endpoints)+len(r.Variants) == 0 && !planweight.MayExclude(c.Plan) {
 		return nil
 	}
 	watched := cmp.Or(s.watched, s).Config
@@ -82,6 +87,30 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 		r.Weights = configured.Weights
 	}
 	return nil
+}
+
+// exclusionNote names a variant that should serve, but whose endpoints the plan excludes. Without
+// weights, it is enough that any variant can serve.
+func exclusionNote(c *donav1.ConfigSnapshot) (note string) {
+	if !planweight.MayExclude(c.Plan) {
+		return ""
+	}
+	serving := servingVariants(c)
+	for _, w := range c.Weights {
+		if w.Weight+w.BasisPoints > 0 && serving[w.Variant] {
+			note = cmp.Or(note, planner.Exclusion(c, w.Variant))
+		}
+	}
+	if len(c.Weights) > 0 {
+		return note
+	}
+	for _, variant := range slices.Sorted(maps.Keys(serving)) {
+		note = planner.Exclusion(c, variant)
+		if note == "" {
+			break
+		}
+	}
+	return note
 }
 
 // omitRetired removes the variants whose instances were told to stop. If the split names

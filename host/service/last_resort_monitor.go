@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/planweight"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -43,7 +44,7 @@ type LastResortMonitor struct {
 
 type monitored struct {
 	state    *statev1.LastResortState
-	snapshot *Snapshot // nil while every variant with weight has an eligible endpoint
+	snapshot *Snapshot // nil while every variant with weight has an eligible endpoint, and the plan excludes none
 	retained time.Time // see ServiceHead.last_endpoint_ms
 }
 
@@ -120,7 +121,7 @@ func (m *LastResortMonitor) read(ctx context.Context, changes *store.Changes) er
 func (m *LastResortMonitor) readBatch(tx store.ReadTx, names []string) error {
 	var keys []string
 	for _, name := range names {
-		keys = append(keys, headKey(name), weightsKey(name), policyKey(name), quarantineKey(name), lastresort.Key(name))
+		keys = append(keys, headKey(name), weightsKey(name), policyKey(name), quarantineKey(name), planKey(name), lastresort.Key(name))
 	}
 	if _, err := tx.GetMany(keys...); err != nil {
 		return err
@@ -138,9 +139,11 @@ func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 	_, headErr := load(tx, headKey(name), &head)
 	state, stateErr := lastresort.Load(tx, name)
 	healthy, splitErr := m.plane.splitServes(tx, name, &head)
-	if err := errors.Join(headErr, stateErr, splitErr); err != nil {
+	plan, planErr := m.plane.Plan(tx, name)
+	if err := errors.Join(headErr, stateErr, splitErr, planErr); err != nil {
 		return err
 	}
+	healthy = healthy && !planweight.MayExclude(plan.Plan)
 	next := &monitored{state: state, retained: time.UnixMilli(head.LastEndpointMs)}
 	if !healthy && int(head.Endpoints)+len(state.Silent) > 0 {
 		var previous *Snapshot

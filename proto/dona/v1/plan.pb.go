@@ -151,7 +151,8 @@ type Plan struct {
 	Generation uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // increases with each accepted plan in a scope; not part of the checksum
 	Algorithm  Algorithm              `protobuf:"varint,3,opt,name=algorithm,proto3,enum=dona.v1.Algorithm" json:"algorithm,omitempty"`
 	// Relative weight overrides by candidate ID. An unlisted candidate keeps its
-	// lb_weight (egress: its capacity); a candidate with weight 0 receives no traffic.
+	// lb_weight (egress: its capacity); a candidate with weight 0 receives no traffic,
+	// except as a service's last resort.
 	Weights map[string]uint32 `protobuf:"bytes,4,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Traffic share per group (zone or upstream), divided among the group's candidates by
 	// weight. Empty = groups are ignored.

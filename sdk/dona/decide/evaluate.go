@@ -92,7 +92,7 @@ func (p *Program) evaluateRouting(f *flag, e *evaluation, res *FlagResult) {
 	from := p.servingPool(h, e.req)
 	if from == nil {
 		res.Reason = donav1.Reason_REASON_ERROR
-		res.Why = fmt.Sprintf("its variant %s %s", f.given(h), p.unusable(h))
+		res.Why = fmt.Sprintf("its variant %s %s", f.given(h), p.unusable(p.view(e.req.Regions, e.req.IngressRegions), h.variant))
 		return
 	}
 	res.Variant, res.Endpoint = p.variants[h.variant].name, from.members[0]
@@ -141,9 +141,9 @@ func (f *flag) given(h hit) string {
 }
 
 // unusable says why a flag's variant cannot serve.
-func (p *Program) unusable(h hit) string {
-	if h.variant >= 0 && p.variants[h.variant].quarantined {
+func (p *Program) unusable(v *View, variant int32) string {
+	if variant >= 0 && p.variants[variant].quarantined {
 		return "is quarantined"
 	}
-	return "has no eligible endpoint"
+	return "has " + p.lack(v, variant)
 }

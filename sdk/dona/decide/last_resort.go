@@ -95,19 +95,47 @@ func (c *compiler) lastResortRoutes() {
 // keepsShare reports whether a variant without eligible endpoints still gets its share of
 // the split. Otherwise a canary would get all traffic because stable's heartbeats are lost.
 func (p *Program) keepsShare(variant int32, spare []int32) bool {
-	return p.resort.GetCanary() != "" && variant >= 0 && p.role(variant) == roleWeighted &&
-		slices.ContainsFunc(spare, func(i int32) bool { return p.details[i].variant == variant })
+	return p.isStable(variant) && slices.ContainsFunc(spare, func(i int32) bool { return p.details[i].variant == variant })
+}
+
+// isStable reports whether a variant has weight beside the canary of a rollout. Its last resort
+// then comes before the canary.
+func (p *Program) isStable(variant int32) bool {
+	return p.resort.GetCanary() != "" && variant >= 0 && p.role(variant) == roleWeighted
+}
+
+// evenPlan returns the plan without its weights and zones, for endpoints that those leave out.
+func (p *Program) evenPlan() *donav1.Plan {
+	if p.plan == nil {
+		return nil
+	}
+	return &donav1.Plan{Algorithm: p.plan.Algorithm, Hash: p.plan.Hash, Choices: p.plan.Choices, MaxLoadPercent: p.plan.MaxLoadPercent}
+}
+
+// mayServe reports whether a variant is part of the split. A canary is not until it has a share or
+// is on standby.
+func (p *Program) mayServe(variant int32) bool {
+	return slices.ContainsFunc(p.weights, func(w weight) bool { return w.variant == variant && (w.weight > 0 || w.standby) })
+}
+
+// excludedSteps returns one step for each role that has endpoints without a share in the plan.
+func (p *Program) excludedSteps(v *View, roles []role) (steps []resort) {
+	for _, r := range roles {
+		members := slices.DeleteFunc(slices.Clone(v.excluded), func(i int32) bool {
+			variant := p.details[i].variant
+			return p.role(variant) != r || r == roleCanary && !p.mayServe(variant)
+		})
+		if len(members) > 0 {
+			steps = append(steps, resort{pool: p.newPool(p.evenPlan(), members), kind: KindLastResort, what: "endpoints to which the strategy gives no traffic"})
+		}
+	}
+	return steps
 }
 
 // addResorts orders what may serve a request without an eligible endpoint.
 func (p *Program) addResorts(v *View, spare []int32) {
 	if p.resort == nil {
 		return
-	}
-	// The plan's weights and zones were computed without these endpoints.
-	var even *donav1.Plan
-	if p.plan != nil {
-		even = &donav1.Plan{Algorithm: p.plan.Algorithm, Hash: p.plan.Hash, Choices: p.plan.Choices, MaxLoadPercent: p.plan.MaxLoadPercent}
 	}
 	addEligible := func(variant int32, kind Kind, what string) {
 		if variant >= 0 && v.pools[variant] != nil {
@@ -120,7 +148,7 @@ func (p *Program) addResorts(v *View, spare []int32) {
 				return p.role(p.details[i].variant) != r || (p.details[i].cause == silent) != isSilent
 			})
 			if len(members) > 0 {
-				steps = append(steps, resort{pool: p.newPool(even, members), kind: KindLastResort, what: what})
+				steps = append(steps, resort{pool: p.newPool(p.evenPlan(), members), kind: KindLastResort, what: what})
 			}
 		}
 		return steps
@@ -130,7 +158,7 @@ func (p *Program) addResorts(v *View, spare []int32) {
 		for i := range first {
 			first[i].overflow = len(then) > 0
 		}
-		v.resorts = slices.Concat(v.resorts, first, then)
+		v.resorts = slices.Concat(v.resorts, p.excludedSteps(v, roles), first, then)
 	}
 	canary := int32(-1)
 	for _, variant := range v.fallbacks {
@@ -143,7 +171,8 @@ func (p *Program) addResorts(v *View, spare []int32) {
 	rest := []role{roleWeighted, roleStandby, roleOther}
 	if p.resort.GetCanary() != "" {
 		before := len(v.resorts)
-		if addSpare(roleWeighted, roleStandby); len(v.resorts) > before {
+		addSpare(roleWeighted, roleStandby)
+		if len(v.resorts) > before {
 			v.fallbacks = slices.DeleteFunc(v.fallbacks, func(variant int32) bool { return variant == canary })
 		}
 		addEligible(canary, KindWeight, "canary ")
@@ -215,7 +244,9 @@ func (r *resort) admits(d *detail, allowFailing bool) bool {
 
 // LastResort reports whether only the last resort picks an endpoint.
 func (p *Program) LastResort(i int32) bool {
-	return p.details[i].cause != 0 || p.variants[p.details[i].variant].unselected
+	d := &p.details[i]
+	withoutShare := d.excluded && !d.zoneShare
+	return d.cause != 0 || withoutShare || p.variants[d.variant].unselected
 }
 
 // Unlisted returns the number of endpoints that are only a last resort. Their indexes

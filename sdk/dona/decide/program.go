@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/planweight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/bucket"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
@@ -62,6 +63,9 @@ type detail struct {
 	variant int32
 	weight  uint32
 	cause   donav1.LastResortEndpoint_Cause // set if it is only a last resort; weight is then 0
+
+	// The plan gives the endpoint no share. With zoneShare, the plan of the caller's zone does.
+	excluded, zoneShare bool
 }
 
 type variant struct {
@@ -189,7 +193,10 @@ func (c *compiler) addEndpoint(e *donav1.Endpoint, key string, loads *plan.Loads
 	}
 	p.endpoints = append(p.endpoints, Endpoint{ID: e.GetId(), Address: e.GetAddress(),
 		Variant: c.intern(e.GetVariant()), Region: c.intern(e.GetRegion()), Zone: c.intern(e.GetZone())})
-	p.details = append(p.details, detail{load: loads.Get(key), variant: i, weight: e.GetLbWeight()})
+	d := detail{load: loads.Get(key), variant: i, weight: e.GetLbWeight()}
+	d.excluded = d.weight > 0 && planweight.Of(p.plan, e) == 0
+	d.zoneShare = d.excluded && planweight.SelectsInZone(p.plan, p.zone, e)
+	p.details = append(p.details, d)
 	return at
 }
 
@@ -292,7 +299,7 @@ func (p *Program) Flag(i int32) string {
 	return p.flags[i].key
 }
 
-// newPool returns a pool of the given endpoints, nil for none.
+// newPool returns a pool of the given endpoints, or nil if the plan selects none of them.
 func (p *Program) newPool(by *donav1.Plan, members []int32) *pool {
 	if len(members) == 0 {
 		return nil
@@ -308,6 +315,9 @@ func (p *Program) newPool(by *donav1.Plan, members []int32) *pool {
 	picker, err := plan.NewForZone(by, p.zone, variant, candidates, rand.Uint64())
 	if err != nil {
 		panic("decide: validated plan was rejected: " + err.Error())
+	}
+	if picker.Len() == 0 {
+		return nil
 	}
 	return &pool{picker: picker, members: members, zoned: plan.ForZone(by, p.zone, variant)}
 }

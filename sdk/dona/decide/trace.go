@@ -148,12 +148,12 @@ func (f *flag) mistyped(req *Request, deciding int32) (lines []string) {
 
 func (r *rule) operatorName() string { return strings.TrimPrefix(r.operator.String(), "OPERATOR_") }
 
-func (t *Trace) flagUnusable(p *Program, f *flag, h hit, req *Request) {
+func (t *Trace) flagUnusable(p *Program, v *View, f *flag, h hit, req *Request) {
 	detail := f.mistyped(req, h.rule)
 	if f.extended != nil {
 		detail = p.explainRules(f, req)
 	}
-	t.add("flag "+f.key, fmt.Sprintf("selects %s, which %s: REASON_ERROR, flag skipped", f.given(h), p.unusable(h)), detail...)
+	t.add("flag "+f.key, fmt.Sprintf("selects %s, which %s: REASON_ERROR, flag skipped", f.given(h), p.unusable(v, h.variant)), detail...)
 }
 
 func (t *Trace) flagHit(p *Program, f *flag, h hit, req *Request) {
@@ -212,7 +212,7 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 		case w.weight == 0 && !w.standby:
 			line += ": no weighted traffic"
 		case w.variant < 0 || v.pools[w.variant] == nil:
-			line += ": no eligible endpoint"
+			line += ": " + p.lack(v, w.variant)
 		case p.variants[w.variant].quarantined:
 			line += ": quarantined"
 		}
@@ -232,6 +232,14 @@ func (t *Trace) weighted(p *Program, v *View, chosen *share, place uint64, stick
 	}
 	t.add("weights", fmt.Sprintf("selects %s", p.variants[chosen.variant].name),
 		append(detail, fmt.Sprintf("position %d of %d, %s", place, bucket.Buckets, how))...)
+}
+
+// lack names what a variant without a pool lacks.
+func (p *Program) lack(v *View, variant int32) string {
+	if slices.ContainsFunc(v.excluded, func(i int32) bool { return p.details[i].variant == variant }) {
+		return "no endpoint to which the strategy gives traffic"
+	}
+	return "no eligible endpoint"
 }
 
 func (t *Trace) picked(p *Program, from *pool, key uint64, endpoint int32) {

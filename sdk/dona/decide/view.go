@@ -27,7 +27,8 @@ type View struct {
 	constrained bool     // a list applied
 	legal       int      // endpoints in legal regions that do not drain
 
-	pools       []*pool // by variant; nil = none legal
+	pools       []*pool // by variant; nil = none is legal, or the plan selects none
+	excluded    []int32 // legal endpoints to which the plan gives no share
 	only        int32   // the variant, when a single one can serve; else -1
 	all         *pool   // all variants that can serve
 	shares      []share // usable weights in list order
@@ -139,12 +140,18 @@ func (p *Program) newView(requested, ingress []string) *View {
 		d := p.details[i].variant
 		members[d] = append(members[d], int32(i))
 		v.legal++
+		if p.details[i].excluded {
+			v.excluded = append(v.excluded, int32(i))
+		}
 	}
 	var all []int32
 	serving := 0
 	for i, m := range members {
 		v.pools[i] = p.newPool(p.plan, m)
-		if len(m) > 0 && !p.variants[i].quarantined {
+		if v.pools[i] == nil && p.isStable(int32(i)) {
+			v.pools[i] = p.newPool(p.evenPlan(), m)
+		}
+		if v.pools[i] != nil && !p.variants[i].quarantined {
 			all = append(all, m...)
 			v.only, v.all = int32(i), v.pools[i]
 			serving++
@@ -200,6 +207,9 @@ func (p *Program) prepareErrors(v *View) {
 	why := "all variants with endpoints are quarantined"
 	if len(p.weights) > 0 {
 		why = "no variant with weight has an eligible endpoint"
+	}
+	if len(v.excluded) > 0 {
+		why += ", or the endpoints have no weight in the plan"
 	}
 	v.noVariant = unavailable(why)
 	v.noneLeft = unavailable("all eligible endpoints were already tried or have no weight in the plan")

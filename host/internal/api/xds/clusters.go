@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/dodona-project/dodona/internal/planweight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/plan"
 )
@@ -95,8 +96,8 @@ func (c *config) assignment(name, variant, zone string, ring bool) *endpointv3.C
 	}
 	b.addPreferred(c.fallback(variant), label)
 	if variant != noVariant {
-		for _, endpoints := range c.resorts {
-			b.addTiers(c.plan, endpoints, label)
+		for _, r := range c.resorts {
+			b.addTiers(r.plan, r.endpoints, label)
 		}
 	}
 	return &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: b.localities}
@@ -122,7 +123,8 @@ func (b *localityBuilder) addPreferred(endpoints []endpoint, label string) {
 	if zoned := plan.ForZone(b.plan, b.zone, variant); zoned != nil {
 		var preferred []endpoint
 		for _, e := range endpoints {
-			if e.weight = plannedWeight(zoned, e.source); e.weight > 0 {
+			e.weight = float64(planweight.Of(zoned, e.source))
+			if e.weight > 0 {
 				preferred = append(preferred, e)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dodona-project/dodona/internal/planweight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -28,7 +29,7 @@ type config struct {
 	weighted  bool
 	eligible  map[string][]endpoint // by variant; never an empty list
 	fallbacks []string              // variants with weight, heaviest first, then standby
-	resorts   [][]endpoint          // the last resort, one priority each
+	resorts   []resort              // the last resort, in order of preference
 	routes    []route
 	warnings  []string
 
@@ -97,7 +98,7 @@ func translate(s *donav1.ConfigSnapshot) *config {
 // addEndpoints reports whether the residency policy left any endpoint.
 func (c *config) addEndpoints(s *donav1.ConfigSnapshot) (resident bool) {
 	c.eligible = map[string][]endpoint{}
-	usable, named, resident := c.convert(s, s.Endpoints)
+	usable, named, resident := convert(s, c.plan, s.Endpoints)
 	for _, e := range usable {
 		c.eligible[e.variant] = append(c.eligible[e.variant], e)
 	}
@@ -109,14 +110,14 @@ func (c *config) addEndpoints(s *donav1.ConfigSnapshot) (resident bool) {
 
 // convert returns the endpoints that xDS clients can use, and the IDs of those that have
 // a DNS name. resident reports whether the residency policy left any endpoint.
-func (c *config) convert(s *donav1.ConfigSnapshot, all []*donav1.Endpoint) (usable []endpoint, named []string, resident bool) {
+func convert(s *donav1.ConfigSnapshot, by *donav1.Plan, all []*donav1.Endpoint) (usable []endpoint, named []string, resident bool) {
 	regions := s.GetResidency().GetAllowedRegions()
 	for _, e := range all {
 		if e.LbWeight == 0 || len(regions) > 0 && !slices.Contains(regions, e.Region) {
 			continue
 		}
 		resident = true
-		weight := plannedWeight(c.plan, e)
+		weight := float64(planweight.Of(by, e))
 		if weight == 0 || slices.Contains(s.QuarantinedVariants, e.Variant) {
 			continue
 		}
@@ -130,17 +131,6 @@ func (c *config) convert(s *donav1.ConfigSnapshot, all []*donav1.Endpoint) (usab
 		usable = append(usable, endpoint{address, e.Variant, e.Zone, weight, e})
 	}
 	return usable, named, resident
-}
-
-// plannedWeight returns an endpoint's weight within its zone, or 0 if the plan gives it no share.
-func plannedWeight(p *donav1.Plan, e *donav1.Endpoint) float64 {
-	if zones := p.GetGroupWeights(); len(zones) > 0 && zones[e.Zone] == 0 {
-		return 0
-	}
-	if weight, overridden := p.GetWeights()[e.Id]; overridden {
-		return float64(weight)
-	}
-	return float64(e.LbWeight)
 }
 
 // addWeights returns the split for requests that no flag matches.

@@ -3,8 +3,15 @@ package xds
 import (
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/planweight"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
+
+// resort is one step of the last resort.
+type resort struct {
+	endpoints []endpoint
+	plan      *donav1.Plan // nil = by the endpoints' own weights
+}
 
 // addLastResort orders the snapshot's last resort into priorities, and returns the
 // weights to route by. A client moves to the next priority only if it cannot connect.
@@ -15,7 +22,7 @@ func (c *config) addLastResort(s *donav1.ConfigSnapshot) []*donav1.VariantWeight
 	}
 	add := func(endpoints []endpoint) {
 		if len(endpoints) > 0 {
-			c.resorts = append(c.resorts, endpoints)
+			c.resorts = append(c.resorts, resort{endpoints, c.plan})
 		}
 	}
 	spare := func(silent, weighted bool) []endpoint {
@@ -28,11 +35,14 @@ func (c *config) addLastResort(s *donav1.ConfigSnapshot) []*donav1.VariantWeight
 				all = append(all, e.Endpoint)
 			}
 		}
-		usable, _, _ := c.convert(s, all)
+		usable, _, _ := convert(s, c.plan, all)
 		return usable
 	}
 	for _, variant := range r.GetVariants() {
 		add(c.eligible[variant])
+	}
+	if excluded := excludedEndpoints(s, weights); len(excluded) > 0 {
+		c.resorts = append(c.resorts, resort{endpoints: excluded})
 	}
 	silent := spare(true, true)
 	add(spare(false, true))
@@ -45,4 +55,23 @@ func (c *config) addLastResort(s *donav1.ConfigSnapshot) []*donav1.VariantWeight
 		return weights
 	}
 	return s.Weights
+}
+
+// excludedEndpoints returns the eligible endpoints that have no share in the plan, and may serve
+// as a last resort.
+func excludedEndpoints(s *donav1.ConfigSnapshot, weights []*donav1.VariantWeight) []endpoint {
+	if s.LastResort == nil || !planweight.MayExclude(s.Plan) {
+		return nil
+	}
+	variants := slices.Clone(s.LastResort.Variants)
+	for _, w := range weights {
+		if w.Weight+w.BasisPoints > 0 || w.Standby {
+			variants = append(variants, w.Variant)
+		}
+	}
+	usable, _, _ := convert(s, nil, s.Endpoints)
+	return slices.DeleteFunc(usable, func(e endpoint) bool {
+		permitted := len(weights) == 0 || slices.Contains(variants, e.variant)
+		return !permitted || planweight.Of(s.Plan, e.source) > 0
+	})
 }

@@ -73,6 +73,9 @@ type Source interface {
 // ErrStale means that a scope changed or was claimed since its input was read.
 var ErrStale = errors.New("the plan's input is out of date")
 
+// ErrUnusable means that a strategy accepts its settings, but returns an invalid plan with them.
+var ErrUnusable = errors.New("the strategy's plan is invalid")
+
 // Options configure Run.
 type Options struct {
 	Store    store.Store

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/store"
@@ -59,6 +60,12 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 		}
 		f.Update = rolling.Update(history, p.Canary)
 		f.InheritedWait = f.Update != nil && m.inheritsWait(r.GetSpec(), f.Update.GetControl().GetSettings())
+	}
+	if services, hasPlans := m.Service.(planner.Services); hasPlans {
+		f.CanaryExcluded, err = planner.LoadExclusion(tx, services, service, p.Canary)
+		if err != nil {
+			return f, err
+		}
 	}
 	_, stableInUse, stableErr := m.unlisted(tx, service, p.Stable)
 	canarySilent, canaryInUse, err := m.unlisted(tx, service, p.Canary)

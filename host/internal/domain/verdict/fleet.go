@@ -40,6 +40,7 @@ type Fleet struct {
 	StandIn         string   // a variant that serves well as a last resort while stable is down
 
 	CanaryEndpoints int       // eligible
+	CanaryExcluded  string    // why the strategy keeps traffic from all of them; empty if it does not
 	CanaryInUse     bool      // it serves as a last resort
 	CanarySilent    bool      // it has lost contact with the hosts, and callers may use it as a last resort
 	Crashes         uint32    // of the canary
