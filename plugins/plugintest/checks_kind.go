@@ -3,11 +3,13 @@ package plugintest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/planweight"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
 	"github.com/dodona-project/dodona/plugins/probe"
@@ -60,7 +62,29 @@ func checkPlan(ctx context.Context, r *run) error {
 			}
 		}
 	}
+	r.warning = excludedCanary(func(req *pluginv1.CompileRequest) (strategy.Result, error) { return compile(first, req) })
 	return nil
+}
+
+// excludedCanary makes each endpoint of an idle service the only one of a new variant, and
+// describes the first plan that gives it no traffic. It is empty if there is none.
+func excludedCanary(compile func(*pluginv1.CompileRequest) (strategy.Result, error)) string {
+	const size = 6
+	for i := range size {
+		req := candidates(size, 1)
+		for _, c := range req.Candidates {
+			c.Variant, c.Active, c.Utilization = "v1", 0, 0
+		}
+		canary := req.Candidates[i]
+		canary.Variant = "v2"
+		result, err := compile(req)
+		endpoint := &donav1.Endpoint{Id: canary.Id, Variant: canary.Variant, Zone: canary.Group, LbWeight: canary.Weight}
+		if err == nil && !planweight.Selects(result.Plan, endpoint) {
+			return fmt.Sprintf("the plan gives no traffic to a variant whose only endpoint is in zone %s, so its rollout would wait; "+
+				"keep a weight above zero for one candidate of each variant", canary.Group)
+		}
+	}
+	return ""
 }
 
 // checkNoLateSuccess checks what never answers, and what is not there.

@@ -23,6 +23,9 @@ func (r *Report) Tell(t *testing.T) {
 	t.Helper()
 	for _, x := range r.Results {
 		t.Run(x.Check, func(t *testing.T) {
+			if x.warning != "" {
+				t.Log("warning: " + x.warning)
+			}
 			switch x.Status {
 			case Failed:
 				t.Errorf("expected: %s\ngot: %s\nfix: %s", x.Promise, x.Problem, x.Do)

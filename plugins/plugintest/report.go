@@ -29,6 +29,8 @@ type Result struct {
 	Problem string        // why the check failed or was skipped; empty if it passed
 	Do      string        // suggested fix for a failure
 	Took    time.Duration // 0 when skipped
+
+	warning string // about a check that passed
 }
 
 // A Report holds the results for one target.
@@ -75,6 +77,9 @@ func (r *Report) Lines() (lines []string) {
 		switch x.Status {
 		case Passed:
 			lines = append(lines, fmt.Sprintf("pass  %-16s %6.1fs  %s", x.Check, x.Took.Seconds(), x.Promise))
+			if x.warning != "" {
+				lines = append(lines, "    warning: "+x.warning)
+			}
 		case Skipped:
 			lines = append(lines, fmt.Sprintf("skip  %-16s %7s  %s", x.Check, "", x.Problem))
 		default:
@@ -101,11 +106,12 @@ func (r *Report) MarshalJSON() ([]byte, error) {
 		Status  Status  `json:"status"`
 		Problem string  `json:"problem,omitempty"`
 		Do      string  `json:"do,omitempty"`
+		Warning string  `json:"warning,omitempty"`
 		Seconds float64 `json:"seconds"`
 	}
 	results := make([]result, len(r.Results))
 	for i, x := range r.Results {
-		results[i] = result{x.Check, x.Promise, x.Status, x.Problem, x.Do, x.Took.Seconds()}
+		results[i] = result{x.Check, x.Promise, x.Status, x.Problem, x.Do, x.warning, x.Took.Seconds()}
 	}
 	return json.Marshal(struct {
 		Target  string   `json:"target"`

@@ -77,6 +77,8 @@ func (s skip) Error() string { return string(s) }
 type run struct {
 	target Target
 	open   []func() // closed at the end, last first
+
+	warning string // reported if the check passes
 }
 
 // start starts the plugin for this check alone.
@@ -182,6 +184,7 @@ func perform(ctx context.Context, t Target, c check) Result {
 	var no skip
 	switch {
 	case err == nil:
+		result.warning = r.warning
 	case errors.As(err, &no):
 		result.Status, result.Problem = Skipped, err.Error()
 	case errors.As(err, &bad):

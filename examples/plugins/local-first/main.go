@@ -27,9 +27,9 @@ func main() { plugin.Serve(plugin.StrategyOf("local-first", "0.1.0", localFirst{
 
 func (localFirst) Configure(context.Context, config) error { return nil }
 
-// Compile gives those of the region their full weight, and the others a share of
-// theirs that grows from nothing, where the region is as busy as it may be, to all,
-// where it has no room left. Who has nobody in the region is served by all.
+// Compile gives the region's endpoints their full weight. The others get a part of theirs, which
+// grows from nothing when the region's utilization is at Full, to all when it is at 100%. A variant
+// without an endpoint in the region keeps its weights, or it could not be released.
 func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*pluginv1.CompileReply, error) {
 	c, _ := plugin.Config[config](ctx)
 	full := c.Full
@@ -37,6 +37,7 @@ func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*p
 		full = 0.7
 	}
 	busy, weights := uint64(0), uint64(0) // of the region, in thousandths; whole numbers add up in any order
+	hasLocal := map[string]bool{}         // by variant
 	for _, x := range req.GetCandidates() {
 		utilization := x.GetUtilization()
 		if utilization == 0 && x.GetCapacity() == 0 {
@@ -44,6 +45,7 @@ func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*p
 		}
 		if w := uint64(x.GetWeight()); x.GetRegion() == c.Region && utilization >= 0 {
 			busy, weights = busy+w*uint64(1000*min(utilization, 1)), weights+w
+			hasLocal[x.GetVariant()] = true
 		}
 	}
 	plan := &donav1.Plan{Algorithm: donav1.Algorithm_ALGORITHM_LEAST_CONNECTIONS, Weights: map[string]uint32{}}
@@ -56,7 +58,7 @@ func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*p
 		spill = min((load-full)/max(1-full, 0.01), 1)
 	}
 	for _, x := range req.GetCandidates() {
-		if x.GetRegion() != c.Region {
+		if x.GetRegion() != c.Region && hasLocal[x.GetVariant()] {
 			plan.Weights[x.GetId()] = uint32(min(math.Ceil(spill*float64(x.GetWeight())), 1_000_000))
 		}
 	}
