@@ -101,6 +101,7 @@ func TestValueFlagCommands(t *testing.T) {
 		{1, "flag set web text --require 'flag(size)'", `has no variant "true"`},
 		{1, "flag set web size --no-match --undefine large", `has no variant "large"`},
 		{1, "flag delete web size", "segment staff depends on flag size"},
+		{0, "segment list web", "segment staff is used by flag dark"},
 		{1, "segment delete web staff", "flag dark depends on segment staff"},
 		{0, "flag set web size --default 3 --disabled", "disabled"},
 		{0, "explain web --flag size --attr tenant:int=42", "is 3: REASON_DISABLED"},

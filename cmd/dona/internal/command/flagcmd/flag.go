@@ -137,7 +137,9 @@ func listCommand(a *cliapp.App, s subject) *cobra.Command {
 				return err
 			}
 			flags, exposures := reply.GetConfig().GetFlags(), reply.GetExposures()
+			var uses []string
 			if s == "segment" {
+				uses = segmentUses(flags)
 				flags, exposures = slices.DeleteFunc(flags, func(f *donav1.FlagRule) bool { return !flagrule.IsSegment(f) }), nil
 			}
 			details = slices.DeleteFunc(details, func(d *donav1.FlagDetail) bool { return findFlag(flags, d.Flag) == nil })
@@ -151,7 +153,7 @@ func listCommand(a *cliapp.App, s subject) *cobra.Command {
 			case len(flags) == 0:
 				return a.PrintLines(args[0] + " has no " + string(s) + "s")
 			}
-			return a.PrintLines(append(a.Style().Flags(flags, exposures), a.Style().FlagDetails(details...)...)...)
+			return a.PrintLines(slices.Concat(a.Style().Flags(flags, exposures), a.Style().FlagDetails(details...), uses)...)
 		}),
 	}
 }

@@ -1,10 +1,14 @@
 package flagcmd
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp/idlist"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
@@ -61,4 +65,28 @@ func segmentSetCommand(a *cliapp.App) *cobra.Command {
 	fl.BoolVar(&empty, "no-match", false, "make the segment empty")
 	o.register(cmd, "segment")
 	return cmd
+}
+
+// segmentUses returns a line for each segment that a flag or another segment refers to, after an
+// empty one.
+func segmentUses(all []*donav1.FlagRule) (lines []string) {
+	for _, segment := range all {
+		if !flagrule.IsSegment(segment) {
+			continue
+		}
+		refers := func(c *donav1.Condition) bool { return flagrule.Reference(c) == segment.Flag }
+		var users []string
+		for _, f := range all {
+			if slices.ContainsFunc(flagrule.AllConditions(f), refers) {
+				users = append(users, flagrule.Describe(f.Flag))
+			}
+		}
+		if len(users) > 0 {
+			lines = append(lines, render.Clean(flagrule.Describe(segment.Flag)+" is used by "+strings.Join(users, ", ")))
+		}
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	return append([]string{""}, lines...)
 }
