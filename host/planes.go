@@ -121,7 +121,7 @@ func (h *Host) wire() error {
 		Store: st.Store, Audit: st.Audit, Plane: plane, Sessions: p.sessions, Feeds: p.feeds, Rollouts: rollouts, Delivery: deployments,
 		Reports:  service.NewReports(plane, rollouts, time.Now, h.metrics),
 		Attester: &audit.Attester{Store: actions, Log: st.Audit, Signer: h.signer, Archive: auditJobs.Archive},
-		Checks:   checks.Broker, Strategy: p.strategies.Validate, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
+		Checks:   checks.Broker, Strategy: p.strategies.ValidateForService, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
 		Watchers: roster,
 		Alarms:   h.alarms.BySource,

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
@@ -123,6 +125,7 @@ func (p *Plane) checkPlugins(ctx context.Context, req *donav1.SetServicePolicyRe
 	}); err != nil {
 		return nil, err
 	}
+	old := proto.CloneOf(next)
 	merge(next, req)
 	if ofProbe && next.Probe == "" {
 		return nil, refusal.Field("probe_config", "requires a probe")
@@ -132,7 +135,12 @@ func (p *Plane) checkPlugins(ctx context.Context, req *donav1.SetServicePolicyRe
 		refused = append(refused, probe(ctx, next.Probe, next.ProbeConfig))
 	}
 	if ofStrategy && (next.Strategy != "" || next.StrategyConfig != nil) {
-		refused = append(refused, strategy(ctx, cmp.Or(next.Strategy, DefaultStrategy), next.StrategyConfig))
+		err := strategy(ctx, cmp.Or(next.Strategy, DefaultStrategy), next.StrategyConfig)
+		// Earlier releases stored unusable settings, and a script may repeat them.
+		unchanged := old.Strategy == next.Strategy && proto.Equal(old.StrategyConfig, next.StrategyConfig)
+		if !unchanged || !errors.Is(err, planner.ErrUnusable) {
+			refused = append(refused, err)
+		}
 	}
 	for _, err := range refused {
 		if err != nil && !refusal.Is(err, refusal.Unavailable) {

@@ -3,12 +3,14 @@ package apply
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -74,6 +76,7 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	if len(d.problems) > 0 {
 		return p, nil
 	}
+	p.warnAboutStoredStrategy(ctx, desired.strategy)
 	if err := p.planRollout(ctx, stored); err != nil {
 		return nil, err
 	}
@@ -186,6 +189,22 @@ func (p *plan) checkPlugins(ctx context.Context, request proto.Message) error {
 		}
 	}
 	return nil
+}
+
+// warnAboutStoredStrategy reports a strategy that the file leaves unchanged, and that would be
+// rejected as a new one. Earlier releases accepted such settings.
+func (p *plan) warnAboutStoredStrategy(ctx context.Context, strategy *plugin) {
+	unchanged := strategy != nil && p.change("policy.strategy") == nil
+	if !unchanged || p.caller.Authorize == nil {
+		return
+	}
+	stored := p.base.policy
+	if stored.GetStrategy() == "" && stored.GetStrategyConfig() == nil {
+		return
+	}
+	if err := p.Strategy(ctx, strategyName(stored.GetStrategy()), stored.GetStrategyConfig()); errors.Is(err, planner.ErrUnusable) {
+		p.warn("the host cannot use the stored strategy: %v", err)
+	}
 }
 
 // summarize lists the first few names.
