@@ -34,16 +34,16 @@ var savedFiles = []string{
 type savedState struct {
 	Records map[string][]byte // lastingRecords as the release reported them, in the protobuf wire format
 	Routed  decisions         // by the released SDK
+	Test    []byte            // the running test of storeSuspicions, in the protobuf wire format
 	Reports []string          // directories of attestations
 	Redis   [][]string        // commands that recreate the Redis store
 }
 
-// TestSavedData opens the stores, backups and audit logs in testdata/saved with the current
+// TestSavedData opens the stores, backups, audit logs and machines in testdata/saved with the current
 // programs. It requires no released program, except with -save.
 func TestSavedData(t *testing.T) {
 	t.Parallel()
-	all := releases(t)
-	tested := all[:len(all)-1] // the newest release is always built
+	tested := releases(t)
 	if *save {
 		tested = builtReleases(t)
 	}
@@ -54,18 +54,30 @@ func TestSavedData(t *testing.T) {
 				testSavedData(t, released, store)
 			})
 		}
+		if since070(released) {
+			t.Run(released.name+"/machine", func(t *testing.T) {
+				t.Parallel()
+				testSavedMachine(t, released)
+			})
+		}
 	}
 }
 
-func testSavedData(t *testing.T, released version, store string) {
-	archive, err := filepath.Abs("testdata/saved/" + released.name + "-" + store + ".tar.gz")
+// savedArchive returns the path of one of a release's archives. With -save, it first calls write.
+func savedArchive(t *testing.T, released version, kind string, write func(t *testing.T, archive string)) string {
+	archive, err := filepath.Abs("testdata/saved/" + released.name + "-" + kind + ".tar.gz")
 	must(t, err)
-	if *save {
-		t.Run("save", func(t *testing.T) { saveData(t, released, store, archive) })
+	if *save && !t.Run("save", func(t *testing.T) { write(t, archive) }) {
+		t.FailNow()
 	}
 	if _, err := os.Stat(archive); err != nil {
 		t.Fatalf("%v; run .ci/compat save %s", err, released.name)
 	}
+	return archive
+}
+
+func testSavedData(t *testing.T, released version, store string) {
+	archive := savedArchive(t, released, store, func(t *testing.T, archive string) { saveData(t, released, store, archive) })
 	t.Run("store", func(t *testing.T) {
 		d, state := loadData(t, store, archive)
 		d.checkSavedData(released, state)
@@ -101,6 +113,11 @@ func saveData(t *testing.T, released version, store, archive string) {
 		data, err := proto.Marshal(record)
 		must(t, err)
 		state.Records[name] = data
+	}
+	if since070(released) {
+		test, err := proto.Marshal(d.awaitTest())
+		must(t, err)
+		state.Test = test
 	}
 	if server == nil {
 		d.dona("store backup backup.db")
@@ -160,6 +177,11 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 	must(t, err)
 	d.startHost(current)
 	// The endpoints return first, because the host rolls back a canary that has none.
+	if since070(released) {
+		d.enroll("--service notes", "notes")
+		d.serveNotes(current, "v1")
+		d.serveNotes(current, "v2")
+	}
 	d.enroll("--service checkout", "checkout")
 	a := d.startApp(current, "cache", stable, canary, excluded)
 	d.dona("store check")
@@ -175,6 +197,11 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 	if released.name != "0.1.0" {
 		d.dona("diff --prune -f exported.yaml") // fails if anything would change
 		d.checkArchive()
+	}
+	if since070(released) {
+		var test donav1.RouteTest
+		must(t, proto.Unmarshal(state.Test, &test))
+		d.continueSuspicions(d.startNotesProxy(current, "3fff:0"), &test)
 	}
 
 	if !sameRouting(a.awaitSplit(25), state.Routed) {
@@ -203,6 +230,9 @@ func (d *deployment) lastingRecords(released version) map[string]proto.Message {
 	if since060(released) {
 		records["accept list"] = query(d, &donav1.ExportReply{}, "export blog")
 		records["pictures"] = d.pictures()
+	}
+	if since070(released) {
+		maps.Copy(records, d.suspicions())
 	}
 	return records
 }

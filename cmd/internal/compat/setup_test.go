@@ -13,31 +13,53 @@ import (
 	"github.com/dodona-project/dodona/internal/systest"
 )
 
-// TestUpgradeAfterSetup upgrades a website that a released dona setup has configured. The steps are
-// in testdata/setup/upgrade.sh.
+// TestUpgradeAfterSetup upgrades a website that a released dona setup has configured.
 func TestUpgradeAfterSetup(t *testing.T) { eachReleaseIf(t, since040, testUpgradeAfterSetup) }
 
 func testUpgradeAfterSetup(t *testing.T, released version) {
-	for _, tool := range []string{"curl", "ip", "mount", "openssl", "pebble", "unshare"} {
+	for _, tool := range []string{"openssl", "pebble"} {
+		systest.Tool(t, tool)
+	}
+	runOnMachine(t, "upgrade.sh", []version{released, current}, strconv.FormatBool(since050(released)))
+}
+
+// testSavedMachine continues with the versions that a released dona ship has installed.
+func testSavedMachine(t *testing.T, released version) {
+	archive := savedArchive(t, released, "machine", func(t *testing.T, archive string) {
+		runOnMachine(t, "ship-save.sh", []version{released, current}, archive)
+	})
+	runOnMachine(t, "ship-continue.sh", []version{current}, archive)
+}
+
+// runOnMachine runs a script of testdata/setup in private namespaces, where it can install the
+// versions. See machine.sh.
+func runOnMachine(t *testing.T, script string, versions []version, argument string) {
+	for _, tool := range []string{"curl", "ip", "mount", "unshare"} {
 		systest.Tool(t, tool)
 	}
 	isolate := []string{"--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"}
 	if exec.Command("unshare", append(isolate, "true")...).Run() != nil {
 		t.Skip("requires Linux user namespaces")
 	}
-	var args []string
-	for _, path := range []string{"testdata/setup/upgrade.sh", released.dir, released.source, current.dir, current.source} {
-		absolute, err := filepath.Abs(path)
+	absolute := func(path string) string {
+		path, err := filepath.Abs(path)
 		must(t, err)
-		args = append(args, absolute)
+		return path
 	}
-	args = append(args, strconv.FormatBool(since050(released)))
+	args := []string{absolute("testdata/setup/" + script), argument}
+	for _, v := range versions {
+		name := "released"
+		if v == current {
+			name = "current"
+		}
+		args = append(args, name, absolute(v.dir), absolute(v.source))
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*patience)
 	defer cancel()
 	s := systest.New(t, "")
 	cmd := exec.CommandContext(ctx, "unshare", slices.Concat(isolate, args)...)
 	cmd.Dir, cmd.Env = s.Path(), s.Env
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v:\n%s", err, out)
+		t.Fatalf("%s: %v:\n%s", script, err, out)
 	}
 }

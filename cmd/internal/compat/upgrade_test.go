@@ -84,6 +84,9 @@ func (d *deployment) fill(released version) (checks []func()) {
 	if since060(released) {
 		checks = append(checks, d.storePictures(released), d.storeBake(released))
 	}
+	if since070(released) { // stored last and checked first, because its test expires
+		checks = slices.Insert(checks, 0, d.storeSuspicions(released))
+	}
 	d.configureService()
 	d.dona("ingress set checkout shop.test/api --region eu")
 	d.dona("share set checkout --consumer checkout,edge")

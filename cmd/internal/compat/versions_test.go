@@ -68,6 +68,9 @@ func since050(v version) bool { return since040(v) && v.name != "0.4.0" }
 // since060 selects the releases with bakes, accept lists and pictures.
 func since060(v version) bool { return since050(v) && v.name != "0.5.0" }
 
+// since070 selects the releases with tests of routes, uncaught errors and dona ship.
+func since070(v version) bool { return since060(v) && v.name != "0.6.0" }
+
 // eachReleaseIf is eachRelease for the selected releases.
 func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testing.T, released version)) {
 	t.Parallel()

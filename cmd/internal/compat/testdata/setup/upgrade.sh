@@ -1,45 +1,14 @@
 #!/usr/bin/env bash
-# Usage: upgrade.sh RELEASED-BIN RELEASED-SOURCE CURRENT-BIN CURRENT-SOURCE SEVERAL-SITES
+# Usage: upgrade.sh SEVERAL-SITES MACHINE-ARGUMENT...
 #
-# Sets up a website with the released programs, and upgrades it. Run it in an empty directory, as
-# PID 1 of new user, mount and network namespaces: it covers /etc and other system directories.
-# SEVERAL-SITES is true if the release supports a second site and rehearsals, and otherwise false.
+# Sets up a website with the released programs, and upgrades it. SEVERAL-SITES is true if the
+# release supports a second site and rehearsals, and otherwise false.
 set -euo pipefail
-[ $$ = 1 ] || { echo "This script must run in private namespaces." >&2; exit 1; }
-work=$PWD several_sites=$5
-
-fail() { echo "FAIL: $*"; exit 1; }
-
-# The arguments may be under the directories that are covered next.
-for version in released current; do
-  mkdir -p $version/bin
-  mount --bind "$1" $version/bin
-  cp -R "$2/examples/deploy/systemd" $version/units
-  shift 2
-done
+several_sites=$1
+shift
 mkdir tools
-cp "${0%/*}/systemctl" "$(command -v pebble)" tools/
-ip link set lo up
-ip address add 10.0.0.1/32 dev lo
-for dir in /etc /run /srv /usr/lib/systemd /usr/sbin /var/cache /var/lib; do mount -t tmpfs none $dir; done
-mkdir -p /etc/{dona,ssl/certs} /run/{logs,systemd/system,units} /usr/lib/systemd/system
-mount --bind logs /run/logs
-echo "127.0.0.1 localhost shop.test www.shop.test blog.test wiki.test" >/etc/hosts
-export PATH=/usr/sbin:$PATH
-
-# The namespace has one user, who stands for all.
-tool() { printf '#!/bin/bash\n%s\n' "$2" >"/usr/sbin/$1"; chmod +x "/usr/sbin/$1"; }
-tool useradd :
-tool chown :
-tool runuser 'exec "${@:4}"'
-tool install 'while (($#)); do if [[ $1 = -[og] ]]; then shift; else args+=("$1"); fi; shift; done; exec /usr/bin/install "${args[@]}"'
-cp tools/systemctl /usr/sbin/
-
-install_package() {
-  ln -sf "$work/$1"/bin/{dona,dona-host} /usr/sbin/
-  cp "$1"/units/*.service /usr/lib/systemd/system/
-  [ -e /etc/dona/clients.env ] || cp "$1/units/clients.env" /etc/dona/
-}
+cp "$(command -v pebble)" tools/
+. "${0%/*}/machine.sh"
 
 release() {
   mkdir "/srv/web/$1"
@@ -49,13 +18,7 @@ release() {
 }
 
 # expect_response DOMAIN TEXT waits for that response.
-expect_response() {
-  local deadline=$((SECONDS + 90)) body
-  until body=$(curl -sS --noproxy '*' --cacert roots.pem "https://$1" 2>&1) && [ "$body" = "$2" ]; do
-    ((SECONDS < deadline)) || fail "$1 responds with '$body', want '$2'"
-    sleep 0.2
-  done
-}
+expect_response() { await_response "$2" --cacert roots.pem "https://$1"; }
 
 # expect_site TEXT is that for the first site, and requires the certificate of its first response.
 expect_site() {
@@ -71,7 +34,7 @@ openssl req -config <(printf '[req]\ndistinguished_name=req\n') -x509 -newkey ec
 cp ca.pem /etc/ssl/certs/ca-certificates.crt
 echo '{"pebble": {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
   "certificate": "ca.pem", "privateKey": "ca.key", "httpPort": 80, "tlsPort": 443}}' >pebble.json
-PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 tools/pebble -config pebble.json >logs/pebble 2>&1 &
+PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json >logs/pebble 2>&1 &
 pebble=$!
 curl -fsS --noproxy '*' --retry 60 --retry-delay 1 --retry-connrefused --cacert ca.pem -o roots.pem https://127.0.0.1:15000/roots/0
 

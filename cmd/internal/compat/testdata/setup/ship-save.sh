@@ -1,0 +1,51 @@
+#!/usr/bin/env bash
+# Usage: ship-save.sh ARCHIVE MACHINE-ARGUMENT...
+#
+# Ships six versions with the released programs, and archives the machine for ship-continue.sh.
+# Five are promoted, which is as many as dona ship keeps. The archive also has the shipped
+# directories in /srv/builds, and each version's name in /srv/names.
+set -euo pipefail
+exec 4<"${1%/*}"
+archive=/proc/self/fd/4/${1##*/} # its directory may be covered next
+shift
+. "${0%/*}/machine.sh"
+mkdir /srv/{builds,names}
+
+# ship LABEL ARGUMENT...
+ship() {
+  dona ship web "${@:2}" --skip-checks test --no-fallback
+  dona status web --stable >"/srv/names/$1"
+}
+
+for label in first second third undone; do
+  mkdir -p /srv/builds/$label/static
+  printf '#!/bin/sh\nexec site -variant "$(cat page) $GREETING"\n' >/srv/builds/$label/serve
+  chmod +x /srv/builds/$label/serve
+  echo $label >/srv/builds/$label/static/page
+  ln -s static/page /srv/builds/$label/page
+done
+
+# The systemctl script passes no sockets.
+mkdir -p /etc/systemd/system/dona-proxy.service.d
+echo 'ExecStart=/usr/bin/dona proxy --listen 127.0.0.1:8080 $PROXY_ARGS' >/etc/systemd/system/dona-proxy.service.d/listen.conf
+
+install_package released
+dona setup web --listen 127.0.0.1:8080 --health /up -- ./serve
+dona setup web --engine docker
+ship old-image --image registry.test/old-image --env-file <(echo GREETING=hi)
+dona setup web --engine none
+ship first /srv/builds/first
+dona setup web --engine docker
+ship image --image registry.test/image
+dona setup web --engine none
+ship second /srv/builds/second --env-file <(echo 'GREETING="good day"')
+ship undone /srv/builds/undone --env-file <(echo GREETING=hello)
+dona ship web --back
+ship third /srv/builds/third --env-file <(echo GREETING=hello) --before 'echo ran >>/srv/migrations'
+await_response "third hello" http://127.0.0.1:8080
+while systemctl is-active "web@$(cat /srv/names/undone).service"; do sleep 0.2; done
+
+for unit in "web@$(cat /srv/names/third)" dona-proxy dona-host; do systemctl stop "$unit.service"; done
+rm -r /var/lib/{dona/admin,dona-proxy/identity,web/identity} # they would expire
+tar -czf archive.tar.gz -C / etc/dona etc/systemd srv var/lib
+cp archive.tar.gz "$archive"
