@@ -27,8 +27,8 @@ type author struct {
 	lang   string
 }
 
-// forEachLanguage runs the languages concurrently. The caller must not be parallel, because an
-// interpreter has little time to start, and other tests keep the compiler busy.
+// forEachLanguage runs a subtest for each language. Nothing here is parallel, because the
+// conformance suite starts many interpreters concurrently, and each has little time.
 func forEachLanguage(t *testing.T, languages []string, test func(*author)) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -36,7 +36,6 @@ func forEachLanguage(t *testing.T, languages []string, test func(*author)) {
 	tools := map[string][]string{Python: {"flake8", "mypy"}, Node: {"node", "npm"}}
 	for _, lang := range languages {
 		t.Run(lang, func(t *testing.T) {
-			t.Parallel()
 			for _, tool := range append(tools[lang], "make") {
 				systest.Tool(t, tool)
 			}
