@@ -84,7 +84,7 @@ func TestNothingIsOverwrittenOrLeft(t *testing.T) {
 		"no such language":   {Kind: "probe", Name: "x", Lang: "perl"},
 		"a Python strategy":  {Kind: "strategy", Name: "x", Lang: Python},
 		"not a checkout":     {Kind: "probe", Name: "x", Checkout: dir},
-		"a checkout of else": {Kind: "probe", Name: "x", Checkout: "../../../../examples/bench"},
+		"a checkout of else": {Kind: "probe", Name: "x", Checkout: "../../../../cmd/internal/bench"},
 	} {
 		to := filepath.Join(dir, "x")
 		if _, err := Write(to, o); err == nil {
