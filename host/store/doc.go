@@ -35,6 +35,8 @@ package store
 //
 //   - check-held/<checker> (CheckCap): serializes an external checker's claims.
 //   - bake/<service> (BakeCalls): written by each report with samples, if the service has bake.
+//   - svc/<service>/promoted/<index> (QueryRun): written by each measurement of a check after a
+//     promotion.
 //   - svc/<service>/standby (google.protobuf.Timestamp): written on each tick while a standby
 //     timer runs.
 //   - notify/activity/cursor/<receiver> (NotificationCursor): the last delivered entry.

@@ -125,6 +125,9 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 func nextAction(st *donav1.RolloutStatus, quote func(string) string) string {
 	switch st.GetState() {
 	case donav1.RolloutStatus_STATE_ROLLED_BACK:
+		if st.GetAfterPromotion().GetState() == donav1.AfterPromotionStatus_STATE_RESTORED_BREACHES {
+			return "look for a cause outside this release; to try this version again, first run: " + quote("dona rollout lift "+st.GetService()+" "+st.GetCanaryVariant())
+		}
 		if len(AcceptAdvice(st)) > 0 {
 			return "release a fix under a new name, or accept the differences as shown below"
 		}

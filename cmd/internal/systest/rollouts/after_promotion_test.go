@@ -129,7 +129,7 @@ func TestCheckAfterThePromotionSurvivesAFailover(t *testing.T) {
 
 	setOrders(0)
 	await("rollout status web", `(?s)ROLLED_BACK.*BREACH +orders .*reason +after the promotion, orders: 0 < min 1`)
-	await("rollout report web", `orders breaches on v1 too .* the cause is probably elsewhere`)
+	await("rollout report web", `(?s)orders breaches on v1 too .* the cause is probably elsewhere.*Next: look for a cause outside`)
 	await("status web", `(?s)the cause is probably elsewhere.*dona rollout lift web v2`)
 	status := workload.Status(t.Context(), operator, "web")
 	if workload.CanaryPercent(status) != 0 || orders().GetHostId() == measuring {
