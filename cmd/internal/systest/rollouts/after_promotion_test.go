@@ -2,6 +2,7 @@ package rollouts
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -83,7 +84,7 @@ func TestCheckAfterThePromotionSurvivesAFailover(t *testing.T) {
 		systest.Eventually(t, func() error {
 			out, err := c.Dona(command)
 			if !regexp.MustCompile(pattern).Match(out) {
-				return fmt.Errorf("dona %s: want %s, got %v:\n%s", command, pattern, err, out)
+				return errors.Join(err, fmt.Errorf("dona %s: want %s, got:\n%s", command, pattern, out))
 			}
 			t.Logf("dona %s\n%s", command, out)
 			return nil

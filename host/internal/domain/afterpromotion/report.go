@@ -127,7 +127,8 @@ func (w Watch) any(test func(*statev1.WatchedCheck) bool) bool {
 
 // unchecked reports whether a check has ended without a result for its last part.
 func (w Watch) unchecked(c *statev1.WatchedCheck) bool {
-	return c.LacksData || c.DecidedMs < c.FromMs || !w.Query(c).Advisory && c.DecidedMs < c.UntilMs
+	lacksFinalResult := !w.Query(c).Advisory && c.DecidedMs < c.UntilMs
+	return c.LacksData || c.DecidedMs < c.FromMs || lacksFinalResult
 }
 
 func (w Watch) describe(c *statev1.WatchedCheck) string {
