@@ -88,6 +88,9 @@ func (r *releases) runAfterPromotion(verb, arg string) bool {
 		expect(fmt.Sprintf("%s %s after=%t", result.Verdict, result.Detail, result.AfterPromotion))
 	case "asked": // part of the latest call after the promotion
 		calls := r.callsAfterPromotion()
+		if len(calls) == 0 {
+			r.t.Fatal("no call followed the promotion")
+		}
 		req := calls[len(calls)-1]
 		expect(fmt.Sprintf("%s, stable %s, %d%%, %d addresses", req.Query.Query, req.StableVariant, req.StepPercent, len(req.CanaryAddresses)))
 	case "measured": // the least and the most calls after the promotion
