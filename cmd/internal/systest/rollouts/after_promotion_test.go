@@ -2,6 +2,7 @@ package rollouts
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -83,7 +84,7 @@ func TestCheckAfterThePromotionSurvivesAFailover(t *testing.T) {
 		systest.Eventually(t, func() error {
 			out, err := c.Dona(command)
 			if !regexp.MustCompile(pattern).Match(out) {
-				return fmt.Errorf("dona %s: want %s, got %v:\n%s", command, pattern, err, out)
+				return errors.Join(err, fmt.Errorf("dona %s: want %s, got:\n%s", command, pattern, out))
 			}
 			t.Logf("dona %s\n%s", command, out)
 			return nil
@@ -129,7 +130,7 @@ func TestCheckAfterThePromotionSurvivesAFailover(t *testing.T) {
 
 	setOrders(0)
 	await("rollout status web", `(?s)ROLLED_BACK.*BREACH +orders .*reason +after the promotion, orders: 0 < min 1`)
-	await("rollout report web", `orders breaches on v1 too .* the cause is probably elsewhere`)
+	await("rollout report web", `(?s)orders breaches on v1 too .* the cause is probably elsewhere.*Next: look for a cause outside`)
 	await("status web", `(?s)the cause is probably elsewhere.*dona rollout lift web v2`)
 	status := workload.Status(t.Context(), operator, "web")
 	if workload.CanaryPercent(status) != 0 || orders().GetHostId() == measuring {
