@@ -85,9 +85,20 @@ function Verdict({ check: { verdict, advisory } }: { check: AnalysisResult }) {
 
 const decides = (check: AnalysisResult) => Number(check.verdict === "VERDICT_BREACH" && !check.advisory);
 
+/** Shows when a check of an ended rollout was last measured. */
+function ResultAge({ check, status }: { check: AnalysisResult; status: RolloutStatus }) {
+  if (!status.ended_unix) return null;
+  return (
+    <>
+      (measured <Ago ms={1000 * Number(check.checked_unix ?? status.ended_unix)} />
+      {check.after_promotion && ", after the promotion"})
+    </>
+  );
+}
+
 function Checks({ status }: { status: RolloutStatus }) {
   const checks = applicableChecks(status);
-  const when = failedAfterPromotion(status) ? " before the promotion" : "";
+  const when = failedAfterPromotion(status) && !status.after_promotion ? " before the promotion" : "";
   const hasErrorRate = checks.some((check) => check.name === "built-in gate");
   const scope = hasErrorRate ? " The error rate covers one step, and counts only failures." : "";
   return (
@@ -111,7 +122,15 @@ function Checks({ status }: { status: RolloutStatus }) {
           ["Result", (c) => <Verdict check={c} />],
           ["Measured", (c) => c.has_value && <b>{checkValue(c)}</b>, "number"],
           ["Threshold", (c) => c.bound],
-          ["Detail", (c) => <span class="muted">{c.detail}</span>, "wide"],
+          [
+            "Detail",
+            (c) => (
+              <span class="muted">
+                {c.detail} <ResultAge check={c} status={status} />
+              </span>
+            ),
+            "wide",
+          ],
         ]}
       />
     </Card>
@@ -135,6 +154,7 @@ function Explanation({ status, latest }: { status: RolloutStatus; latest?: Audit
       )}
       {status.alarm && <Notice tone="bad">{status.alarm}</Notice>}
       {status.bake && <Notice tone="info">{status.bake.summary}</Notice>}
+      {status.after_promotion && <Notice tone="info">After the promotion: {status.after_promotion.summary}</Notice>}
       {status.warnings?.map((warning) => (
         <Notice key={warning} tone="warn">
           {capitalize(warning)}

@@ -32,6 +32,7 @@ function Notices({ status: { rollout, warnings = [], checks, watchers, health } 
           ),
       )}
       {rollout?.bake && <Notice tone="info">{rollout.bake.summary}</Notice>}
+      {rollout?.after_promotion && <Notice tone="info">After the promotion: {rollout.after_promotion.summary}</Notice>}
       {[...new Set([...warnings, ...rejected])].map((text) => (
         <Notice key={text} tone="warn">
           {text}
