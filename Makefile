@@ -80,6 +80,10 @@ run: build ## run the demo: two broken versions of a website are stopped, and a 
 .PHONY: demo
 demo: run ## alias for run
 
+.PHONY: run-plugin
+run-plugin: build ## run the plugin demo: a plugin is copied into a running host, and decides two releases
+	@$(BIN)/dona demo --plugin
+
 .PHONY: egress
 egress: build ## run the proxy pool demo: rotation, a sticky session and failover
 	@$(GO) build -o $(BIN)/ ./examples/egress
