@@ -25,10 +25,13 @@ const (
 	describeTime = 2 * time.Second  // one file
 	examineTime  = 20 * time.Second // one that somebody installs or pins, who waits for nothing else
 	describeAll  = 5 * time.Second  // one List
-	describeMost = 64 << 10         // bytes of stdout
-	atOnce       = 4
+	// describeDropped replaces describeTime, and extends describeAll, for a dropped file. It is often
+	// a script with a slow interpreter, on a machine that is busy building it.
+	describeDropped = 15 * time.Second
+	describeMost    = 64 << 10 // bytes of stdout
+	atOnce          = 4
 	// askAgain is how long a file that gave no answer is left in peace, unless
-	// it changes: the machine may have been busy.
+	// it changes: the machine may have been busy. A slow one waits four times as long as it took.
 	askAgain = 10 * time.Second
 )
 
@@ -38,6 +41,7 @@ type answer struct {
 	kind plugins.Kind
 	err  error
 	at   time.Time
+	took time.Duration
 }
 
 // An identity changes whenever the file does.
@@ -63,7 +67,11 @@ var errNotAsked = errors.New("plugin kind not detected yet because other plugins
 // was not asked and never said is left out. Whoever was asked longest ago comes
 // first, so that those that do not answer keep nobody from being asked.
 func (d *Dir) kindsOf(ctx context.Context, run plugins.Run, names []string) map[string]plugins.Kind {
-	ctx, cancel := context.WithTimeout(ctx, describeAll)
+	limit := describeAll
+	if slices.ContainsFunc(names, d.isDropped) {
+		limit += describeDropped
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	d.mu.Lock()
 	slices.SortStableFunc(names, func(a, b string) int { return d.asked[a].Compare(d.asked[b]) })
@@ -108,12 +116,12 @@ func (d *Dir) ask(ctx context.Context, run plugins.Run, name string, f *file) (p
 	known, ok := d.kinds[f.path]
 	d.mu.Unlock()
 	ok = ok && known.file == file
-	if ok && (known.err == nil || time.Since(known.at) < askAgain || run == nil) {
+	if ok && (known.err == nil || time.Since(known.at) < max(askAgain, 4*known.took) || run == nil) {
 		return known.kind, known.err
 	}
 	var kind plugins.Kind
 	var err error
-	asked := run != nil && ctx.Err() == nil
+	asked, began := run != nil && ctx.Err() == nil, time.Now()
 	if asked {
 		kind, err = d.describe(ctx, run, name, f)
 	}
@@ -133,7 +141,7 @@ func (d *Dir) ask(ctx context.Context, run plugins.Run, name string, f *file) (p
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.asked[name] = time.Now()
-	d.kinds[f.path] = answer{file: file, kind: kind, err: err, at: d.asked[name]}
+	d.kinds[f.path] = answer{file: file, kind: kind, err: err, at: d.asked[name], took: time.Since(began)}
 	return kind, err
 }
 
@@ -144,7 +152,11 @@ func (d *Dir) describe(ctx context.Context, run plugins.Run, name string, f *fil
 		return "", err
 	}
 	defer program.Close()
-	said, err := describe(ctx, run, plugins.File{Path: f.path, Digest: digest, Source: plugins.SourceFile, Program: program}, describeTime)
+	within := describeTime
+	if f.dropped {
+		within = describeDropped
+	}
+	said, err := describe(ctx, run, plugins.File{Path: f.path, Digest: digest, Source: plugins.SourceFile, Program: program}, within)
 	if err != nil {
 		return "", err
 	}

@@ -46,9 +46,9 @@ func (d *Dir) droppedFile(name string) string {
 	switch {
 	case err != nil && absent(filepath.Join(d.path, name)):
 		return ""
-	case err != nil, !info.IsDir():
+	case err != nil, info.Mode().IsRegular():
 		return name
-	case absent(filepath.Join(d.path, name, name)):
+	case !info.IsDir(), absent(filepath.Join(d.path, name, name)):
 		return ""
 	}
 	return path.Join(name, name)
@@ -61,6 +61,16 @@ func (d *Dir) isDropped(name string) bool {
 	}
 	_, err := d.newestOfAny(name)
 	return err != nil
+}
+
+// isListedDrop is isDropped for the list. Outside a dedicated directory, a file that is not
+// executable is probably no plugin, so it is only logged.
+func (d *Dir) isListedDrop(name string) bool {
+	if !d.isDropped(name) {
+		return false
+	}
+	info, err := os.Stat(filepath.Join(d.path, d.droppedFile(name)))
+	return d.dedicated || err != nil || info.Mode()&0o111 != 0
 }
 
 // noteDeleted reports whether a name had a dropped file that no longer exists. It then forgets that
@@ -234,8 +244,11 @@ func (d *Dir) checkKind(id plugins.ID) error {
 func (d *Dir) warnIgnored(pinned *lock.Lock) {
 	now := map[string]string{}
 	for _, entry := range d.entries(".") {
-		if why := d.whyIgnored(entry, pinned); why != "" && len(now) < MaxNames {
+		if why := d.whyIgnored(entry, pinned); why != "" {
 			now[entry] = why
+		}
+		if len(now) == MaxNames {
+			break
 		}
 	}
 	d.mu.Lock()
@@ -280,6 +293,8 @@ func (d *Dir) whyIgnored(entry string, pinned *lock.Lock) string {
 		return fmt.Sprintf("%s %s is pinned and takes precedence; to upgrade it, install the new version in the same way", entry, pin.Version)
 	case noVersion == nil:
 		return fmt.Sprintf("%s %s is installed and takes precedence; to upgrade it, install the new version in the same way", entry, version)
+	case !d.isListedDrop(entry):
+		return "not executable, and " + d.notInstalled(entry).Error()
 	}
 	return ""
 }

@@ -215,6 +215,8 @@ func TestDroppedFileRunsOnlyOnceItIsPinned(t *testing.T) {
 	mark := filepath.Join(t.TempDir(), "mark")
 	path := h.drop(name, stamped(t, name, "1.0.0", "mark="+mark), 0o755)
 	h.awaitReason("unknown/"+name, "not installed; review the file, then run: dona plugin install --lock --plugin-dir "+h.dir+" "+path)
+	plain := h.drop("no-mode", []byte("#!/bin/sh\n"), 0o644)
+	until(t, "the warning", func() bool { return h.logged("run: chmod +x "+plain+" && dona plugin install --lock") == 1 })
 	if err := h.Reload(t.Context(), plugins.KindUnknown, name); err == nil {
 		t.Error("the reload succeeded")
 	}
@@ -230,6 +232,19 @@ func TestDroppedFileRunsOnlyOnceItIsPinned(t *testing.T) {
 	must(t, err)
 	h.awaitPinned(name)
 	until(t, "the rejected line to go", func() bool { return h.line("unknown/"+name) == nil })
+}
+
+func TestDroppedFilesDoNotDisplaceAnInstalledPlugin(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for i := range external.MaxNames {
+		must(t, os.WriteFile(filepath.Join(dir, fmt.Sprint("a", i)), []byte("#!/bin/sh\n"), 0o755))
+	}
+	script(t, dir, "mine", "1.0.0", says("mine", pluginv1.Kind_KIND_ANALYSIS))
+	ids := list(t, openPinned(t, dir))
+	if len(ids) != external.MaxNames || !slices.Contains(ids, plugins.ID{Kind: plugins.KindUnknown, Name: "mine"}) {
+		t.Errorf("the list is %v", ids)
+	}
 }
 
 func TestInstallOverADroppedFile(t *testing.T) {

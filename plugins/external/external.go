@@ -146,7 +146,7 @@ func (d *Dir) Close() error {
 // plugins.KindUnknown, so that operators see it and Find can say why it does not run.
 // Where it does run, the file says which kind it is; one that cannot be asked has the
 // kind of the file before it, and plugins.KindUnknown without one. It takes at most
-// five seconds: a file whose turn did not come, or for which run is nil, is left out
+// five seconds, or 20 with a dropped file: a file whose turn did not come, or for which run is nil, is left out
 // until it has answered, unless it was copied in by hand.
 func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 	all := map[plugins.ID]bool{}
@@ -187,23 +187,28 @@ func (d *Dir) List(ctx context.Context, run plugins.Run) []plugins.ID {
 	return slices.SortedFunc(maps.Keys(all), func(a, b plugins.ID) int { return cmp.Compare(a.String(), b.String()) })
 }
 
-// names are the entries of DIR that can be plugins: dropped files, and directories with a
-// version for this platform.
+// names are the entries of DIR that can be plugins: directories with a version for this
+// platform, and then dropped files, which never displace those.
 func (d *Dir) names() (names []string) {
+	var dropped []string
 	for _, e := range d.entries(".") {
 		if !lock.ValidName(e) {
 			d.log.Debug("ignored in the plugin directory: name must be "+lock.NameRule, "entry", e)
 			continue
 		}
-		if _, err := d.newest(e); err != nil && !d.isDropped(e) {
+		if d.isListedDrop(e) {
+			dropped = append(dropped, e)
+			continue
+		}
+		if _, err := d.newest(e); err != nil {
 			d.log.Debug("ignored in the plugin directory", "entry", e, "reason", err)
 			continue
 		}
-		if len(names) == MaxNames {
-			d.log.Warn("too many plugins in the plugin directory; ignoring the rest", "entry", e, "allowed", MaxNames)
-			break
-		}
 		names = append(names, e)
+	}
+	if names = append(names, dropped...); len(names) > MaxNames {
+		d.log.Warn("too many plugins in the plugin directory; ignoring the rest", "entry", names[MaxNames], "allowed", MaxNames)
+		return names[:MaxNames]
 	}
 	return names
 }

@@ -41,7 +41,7 @@ func (p *Plan) planHost(open bool) error {
 		p.newCluster = true
 		p.add("create a key for signing plugins in "+signingkey.MachineFile, m.createPluginKey)
 		p.addCommand("create a host with mTLS in "+hostDir, as(hostUser, "dona-host", "init", hostDir,
-			"--identity-renew-grace", renewGrace, "--plugins-idle-timeout", "1m", "--plugin-public-key", pluginPublicKey)...)
+			"--plugin-public-key", pluginPublicKey, "--identity-renew-grace", renewGrace, "--plugins-idle-timeout", "1m")...)
 	}
 	changes, err := p.hostChanges(open)
 	if err != nil {

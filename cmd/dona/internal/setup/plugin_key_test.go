@@ -37,7 +37,7 @@ func TestPluginKeyIsCreatedOnlyWithANewHost(t *testing.T) {
 	if info, err := os.Stat(m.path(signingkey.MachineFile)); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the private key is %v: %v", info, err)
 	}
-	if !slices.ContainsFunc(m.commands, func(c string) bool { return strings.HasSuffix(c, "--plugin-public-key "+pluginPublicKey) }) {
+	if !slices.ContainsFunc(m.commands, func(c string) bool { return strings.Contains(c, "--plugin-public-key "+pluginPublicKey) }) {
 		t.Errorf("the host did not get the public key: %q", m.commands)
 	}
 	if notes := strings.Join(p.Notes(), "\n"); !strings.Contains(notes, signingkey.MachineFile) {

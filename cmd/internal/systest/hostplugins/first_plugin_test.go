@@ -105,8 +105,8 @@ func TestFirstProbeOfANewCluster(t *testing.T) {
 	awaitRouted(addresses[0])
 	soldOut.Store(false)
 	awaitRouted(addresses...)
-	for _, h := range c.Hosts {
-		c.MustDona("plugin reload probe/in-stock --host " + h.GRPC) // each keeps the key when it reads its settings again
+	if out := c.MustDona("plugin reload probe/in-stock"); !bothHosts.Match(out) {
+		t.Errorf("a host lost the key when it read its settings again:\n%s", out)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestPrintedCommandPinsACopiedFile(t *testing.T) {
 	s := systest.New(t, systest.Programs(t))
 	h := s.StartClusterOn(nil, "", "it's a host").Hosts[0]
 	dir := s.Path(h.Name, "plugins")
-	systest.Must(t, os.WriteFile(filepath.Join(dir, "in-stock"), stockProbeScript(t), 0o644))
+	systest.Must(t, os.WriteFile(filepath.Join(dir, "in-stock"), stockProbeScript(t), 0o755))
 	var command string
 	systest.Until(t, "the file to be listed", func() bool {
 		_, command, _ = strings.Cut(workload.Plugin(t, h.Conn, "unknown", "in-stock").GetReason(), "not installed; review the file, then run: ")
