@@ -430,7 +430,8 @@ func (c *Config) check(where func(key string) string) (problems []Problem) {
 			add("plugins.dir", "%q is not a directory", short(c.PluginDir))
 		}
 	}
-	if generated := filepath.Join(c.DataDir, signingkey.TrustedFile); where("plugins.signing_keys_file") == "default" {
+	if where("plugins.signing_keys_file") == "default" {
+		generated := filepath.Join(c.DataDir, signingkey.TrustedFile)
 		if _, err := os.Stat(generated); err == nil {
 			c.PluginKeysFile = generated
 		}

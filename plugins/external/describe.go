@@ -116,7 +116,8 @@ func (d *Dir) ask(ctx context.Context, run plugins.Run, name string, f *file) (p
 	known, ok := d.kinds[f.path]
 	d.mu.Unlock()
 	ok = ok && known.file == file
-	if ok && (known.err == nil || time.Since(known.at) < max(askAgain, 4*known.took) || run == nil) {
+	current := known.err == nil || time.Since(known.at) < max(askAgain, 4*known.took)
+	if ok && (current || run == nil) {
 		return known.kind, known.err
 	}
 	var kind plugins.Kind

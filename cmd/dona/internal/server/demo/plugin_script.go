@@ -66,10 +66,11 @@ func copyProgram(from, to string) error {
 		return err
 	}
 	_, err = io.Copy(target, source)
-	if closeErr := target.Close(); err == nil {
-		err = closeErr
+	closeErr := target.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	return closeErr
 }
 
 func (s *stage) releaseLostOrders(ctx context.Context) error {
