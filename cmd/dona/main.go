@@ -9,12 +9,10 @@ import (
 	"runtime/debug"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cli"
-	"github.com/dodona-project/dodona/cmd/dona/internal/server/demo"
 	"github.com/dodona-project/dodona/cmd/internal/pid1"
 )
 
 func main() {
-	demo.ServePlugin(os.Args[0])
 	pid1.Supervise()
 	if len(os.Args) > 1 && (os.Args[1] == "run" || os.Args[1] == "register") {
 		shrinkRuntime()

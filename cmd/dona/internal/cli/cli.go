@@ -52,6 +52,7 @@ import (
 // Main runs one command line and returns the exit code. SIGINT, SIGTERM or SIGHUP cancels
 // the command; a second signal terminates the process immediately.
 func Main(ctx context.Context, args []string) int {
+	democmd.ServePlugin()
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
 		signals = append(signals, syscall.SIGHUP)

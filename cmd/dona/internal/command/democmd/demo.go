@@ -21,6 +21,9 @@ func Commands(a *cliapp.App) []*cobra.Command {
 	return []*cobra.Command{demoCommand(a), serviceCommand(a)}
 }
 
+// ServePlugin never returns if a host has started this process as the demo's plugin.
+func ServePlugin() { demo.ServePlugin(os.Args[0]) }
+
 func demoCommand(a *cliapp.App) *cobra.Command {
 	var host string
 	var withUI, withPlugin bool
