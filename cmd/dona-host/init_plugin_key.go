@@ -105,12 +105,14 @@ func (s *initSettings) readPluginKeys() (err error) {
 		}
 		return nil
 	}
-	shared := filepath.Join(s.join, signingkey.TrustedFile)
-	if _, err := os.Stat(shared); s.join == "" || err != nil {
-		return nil // copyKeys reports an unreadable directory
+	if s.join == "" {
+		return nil
 	}
-	if s.pluginKeys, err = lock.ReadPublicKeys(shared); err != nil {
-		return fmt.Errorf("--join: %w", err)
+	shared := filepath.Join(s.join, signingkey.TrustedFile)
+	if _, err := os.Stat(shared); err == nil { // copyKeys reports an unreadable directory
+		if s.pluginKeys, err = lock.ReadPublicKeys(shared); err != nil {
+			return fmt.Errorf("--join: %w", err)
+		}
 	}
 	return nil
 }

@@ -110,8 +110,11 @@ func installAndPin(ctx context.Context, dir, file string, replace bool) (install
 // and a file that the host's user could have replaced never runs as root.
 func becomeOwner(dir string) error {
 	info, err := os.Stat(dir)
-	if err != nil || os.Geteuid() != 0 {
-		return nil // opening the directory reports the error
+	if os.Geteuid() != 0 || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
 	}
 	owner := info.Sys().(*syscall.Stat_t)
 	if owner.Uid == 0 {
