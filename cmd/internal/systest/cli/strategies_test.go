@@ -54,7 +54,8 @@ func TestAStrategyThatExcludesTheCanaryCausesNoOutage(t *testing.T) {
 	// Weights are the operator's decision, and v1 at 0% may not serve.
 	s.sh("dona rollout abort web; dona rollout weights web v2=100 v1=0")
 	awaitVariant("v2")
-	s.untilPrinted("service web: "+cause, "dona status web")
+	s.untilPrinted("warning: "+cause, "dona status web")
+	s.untilPrinted("service web: "+cause, "dona store info")
 }
 
 func TestAnUnusableStrategyIsRejected(t *testing.T) {
@@ -66,8 +67,9 @@ func TestAnUnusableStrategyIsRejected(t *testing.T) {
 	)
 	s.expectFailure(set+`'{"source":"header","name":"X-Room"}'`, "--attribute-header")
 	s.Write("header.yaml", strings.Replace(file, "SOURCE", "header", 1))
-	s.expectFailure("dona apply -f header.yaml --dry-run", "a plan that a service cannot use")
-	s.expectFailure("dona apply -f header.yaml", "a plan that a service cannot use")
+	for _, command := range []string{"diff", "apply --dry-run", "apply"} {
+		s.expectFailure("dona "+command+" -f header.yaml", "a plan that a service cannot use")
+	}
 
 	s.Write("attribute.yaml", strings.Replace(file, "SOURCE", "attribute", 1))
 	s.sh("dona apply -f attribute.yaml")

@@ -3,10 +3,12 @@ package apply
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -53,6 +55,9 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 		p.rollout = p.resolveTemplate()
 		desired.rollout = p.rollout
 		p.compare(stored, &desired)
+		if err := p.tryNewStrategy(ctx, stored); err != nil {
+			return nil, err
+		}
 		req := proto.CloneOf(cmp.Or(p.template(stored), defaultTemplate()))
 		if req.Service, req.Auto = d.service, false; !p.onlyObserved() {
 			req.CanaryVariant = d.variant
@@ -68,6 +73,30 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 		trials = append(trials, trial)
 	}
 	return trials, nil
+}
+
+// tryNewStrategy returns InvalidFiles if the file changes the strategy to an unusable one. Only a
+// caller that may make that change causes a call to the plugin.
+func (p *plan) tryNewStrategy(ctx context.Context, stored *spec) error {
+	next := p.doc.strategy
+	if next == nil || p.caller.Authorize == nil {
+		return nil
+	}
+	if next.equals(stored.strategy) || next.equals(p.redacted(stored).strategy) {
+		return nil
+	}
+	request := &donav1.SetServicePolicyRequest{Service: p.doc.service, Strategy: next.name, StrategyConfig: next.config}
+	err := p.caller.Authorize(request)
+	if err == nil {
+		err = p.checkPlugins(ctx, request)
+	}
+	if !errors.Is(err, planner.ErrUnusable) {
+		return nil // applying the file reports any other error
+	}
+	if err := p.doc.report(err, "policy", "strategy"); err != nil {
+		return err
+	}
+	return InvalidFiles(problemsOf([]*document{p.doc}))
 }
 
 func (p *plugin) equals(other *plugin) bool {
