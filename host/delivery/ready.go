@@ -10,8 +10,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
-	"github.com/dodona-project/dodona/host/internal/domain/processes"
 	"github.com/dodona-project/dodona/host/internal/domain/planner"
+	"github.com/dodona-project/dodona/host/internal/domain/processes"
 	"github.com/dodona-project/dodona/host/store"
 )
 
