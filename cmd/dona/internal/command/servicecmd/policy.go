@@ -169,6 +169,9 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 	if err != nil {
 		return err
 	}
+	if applied.GetStrategy() != "" || applied.GetStrategyConfig() != nil {
+		reply = awaitNextPlan(c, reply)
+	}
 	policy := reply.GetPolicy()
 	if policy == nil {
 		policy = &donav1.ServicePolicy{Residency: reply.GetConfig().GetResidency()}
@@ -192,4 +195,25 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 		a.Warnf("%s", warning)
 	}
 	return a.Print(policy, func() []string { return a.Style().Policy(reply) })
+}
+
+// awaitNextPlan returns the status once its plan has changed, so that the output and its warnings
+// describe the new strategy. The plan may also stay the same, so it waits for about a second at most.
+func awaitNextPlan(c *cliapp.Conn, status *donav1.StatusReply) *donav1.StatusReply {
+	const interval, patience = 100 * time.Millisecond, time.Second
+	plan := status.GetConfig().GetPlan()
+	if plan == nil || len(status.GetConfig().GetEndpoints()) == 0 {
+		return status
+	}
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+		time.Sleep(interval)
+		next, err := c.Status(status.GetConfig().GetService())
+		if err != nil { // the policy is set in any case
+			break
+		}
+		if next.GetConfig().GetPlan().GetGeneration() != plan.GetGeneration() {
+			return next
+		}
+	}
+	return status
 }
