@@ -197,6 +197,10 @@ func describe(ctx context.Context, run plugins.Run, file plugins.File, within ti
 	}
 	reply := new(pluginv1.DescribeReply)
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(out.Stdout, reply); err != nil {
+		first, _, _ := strings.Cut(strings.TrimSpace(string(out.Stdout)), "\n")
+		if first != "" && !strings.HasPrefix(first, "{") {
+			words += fmt.Sprintf("; stdout begins with %.80q, but a plugin may print only to stderr", first)
+		}
 		return nil, fmt.Errorf("--describe output is not a JSON plugin description%s", words)
 	}
 	return reply, nil

@@ -290,9 +290,10 @@ func (d *Dir) whyIgnored(entry string, pinned *lock.Lock) string {
 	case noVersion == nil && !d.changedSince(info, path.Join(entry, version)):
 		return "" // the source from which that version was installed
 	case isPinned:
-		return fmt.Sprintf("%s %s is pinned and takes precedence; to upgrade it, install the new version in the same way", entry, pin.Version)
+		return fmt.Sprintf("%s %s is pinned and takes precedence; to upgrade it, run: %s", entry, pin.Version, d.installCommand(rel))
 	case noVersion == nil:
-		return fmt.Sprintf("%s %s is installed and takes precedence; to upgrade it, install the new version in the same way", entry, version)
+		return fmt.Sprintf("%s %s is installed and takes precedence; to upgrade it, run: dona plugin install --plugin-dir %s %s",
+			entry, version, shellword.Quote(d.path), shellword.Quote(filepath.Join(d.path, rel)))
 	case !d.isListedDrop(entry):
 		return "not executable, and " + d.notInstalled(entry).Error()
 	}

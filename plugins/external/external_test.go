@@ -224,7 +224,7 @@ func TestKinds(t *testing.T) {
 	unknown := map[string]struct{ text, want string }{
 		"fails":    {"#!/bin/sh\necho first >&2\necho 'no licence' >&2\nexit 3\n", "--describe exited with exit code 3; last output: no licence"},
 		"silent":   {"#!/bin/sh\n", "is not a JSON plugin description"},
-		"talks":    {"#!/bin/sh\necho hello\n", "is not a JSON plugin description"},
+		"talks":    {"#!/bin/sh\necho hello\n", `is not a JSON plugin description; stdout begins with "hello"`},
 		"none":     {says("none", pluginv1.Kind_KIND_UNSPECIFIED), "reports kind unspecified: this host supports strategy, analysis and probe"},
 		"renamed":  {says("other", kindAnalysis), `reports the name "other": the file and directory names must match it`},
 		"floods":   {"#!/bin/sh\nhead -c 70000 /dev/zero\nsleep 600\n", "more than 65536 bytes written"},
