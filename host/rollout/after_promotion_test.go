@@ -83,6 +83,12 @@ func (r *releases) runAfterPromotion(verb, arg string) bool {
 			expect(history[1].Status.GetAfterPromotion().String())
 			return err
 		})
+	case "earlier-warns": // part of that rollout's warnings
+		r.view(func(tx store.ReadTx) error {
+			history, err := r.c.History(tx, svc)
+			expect(strings.Join(history[1].Status.GetWarnings(), "; "))
+			return err
+		})
 	case "shows": // part of the status of the check
 		result := r.status().Analysis[0]
 		expect(fmt.Sprintf("%s %s after=%t", result.Verdict, result.Detail, result.AfterPromotion))
@@ -193,7 +199,7 @@ func TestBreachAfterThePromotionOnlyWarns(t *testing.T) {
 		"a migration":           "checked " + tenMinutes + "; up v1; accept v2 migration; promotes v2; " + warns("a migration was accepted") + ends,
 		"a later migration":     v2Checked + "wait 10; accept v2 migration; " + warns("a migration was accepted") + "after only raises an alarm",
 		"promote --all":         "checked " + tenMinutes + "; up v1; release v2; " + warns("an operator promoted v2 with --all") + ends,
-		"a later rollout":       v2Checked + "up v3; wait 5; ABORT; " + warns("the later rollout of v3 got traffic") + "after RUNNING",
+		"a later rollout":       v2Checked + "up v3; wait 5; ABORT; " + warns("the later rollout of v3 got traffic") + "after RUNNING; earlier-warns breached after",
 		"during a later one":    "up v1; start-checked " + tenMinutes + "; promotes v2; up v3; start v3 v2; wait 5; " + warns("the later rollout of v3") + "v3 is ROLLING_OUT",
 		"advisory":              v2CheckedWith("advisory: true") + warns("the check is advisory") + "wait 545; v1 is RETIRED PROMOTED stop; after BREACHED",
 		"no old version":        v2Checked + "down v1; " + warns("v1 is not running") + "after only raises an alarm, because v1 is not running; up v1; wait 3; " + v2RolledBack + "alarm none",

@@ -106,7 +106,8 @@ func (m *Manager) suspectedIn(tx store.ReadTx, service string, r *statev1.Rollou
 	}
 	h, err := m.Records.VariantHistory(tx, service)
 	warnings := h.GetSuspicions().GetWarnings()
-	if err != nil || len(warnings) == 0 || r.GetId() == h.GetBake().GetRolloutId() {
+	stillWatched := r.GetId() == h.GetBake().GetRolloutId() || r.GetId() == h.GetPromotionWatch().GetRolloutId()
+	if err != nil || len(warnings) == 0 || stillWatched {
 		return warnings, err
 	}
 	var latest statev1.Rollout
