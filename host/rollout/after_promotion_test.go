@@ -142,9 +142,17 @@ func v2CheckedWith(fields string) string {
 	return "checked " + tenMinutes + " " + fields + "; up v1; promotes v2; "
 }
 
+// runLongScripts is runScripts for cases that take many minutes of virtual time.
+func runLongScripts(t *testing.T, scripts map[string]string) {
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	runScripts(t, scripts)
+}
+
 func TestChecksAfterThePromotion(t *testing.T) {
 	const promotedEarly = "; up v1 v2; wait 5; PROMOTE_STEP; wait 2; PROMOTE_STEP; orders 0; "
-	runScripts(t, map[string]string{
+	runLongScripts(t, map[string]string{
 		"without the setting": "checked; up v1; promotes v2; orders 0; silent; " + v2Stays + "v1 is RETIRED PROMOTED stop; shows after=false; after UNSPECIFIED",
 		"it passes": v2Checked + `after RUNNING: orders checks v2 until Jan 1 00:10; after a breach rolls back to v1; retires-in 10m0s; wait 590;
 			v1 is STANDBY PROMOTED: checks of its successor; alarm none; asked orders v2 10s, stable v1, 100%, 1 addresses; wait 15;
@@ -179,7 +187,7 @@ func TestChecksAfterThePromotion(t *testing.T) {
 
 func TestMissingDataAfterThePromotion(t *testing.T) {
 	const missing = v2Checked + "wait 90; orders none; "
-	runScripts(t, map[string]string{
+	runLongScripts(t, map[string]string{
 		"one gap is no alarm": missing + "wait 60; shows MISSING no series; alarm none; orders 5; wait 460; after PASSED; alarm none",
 		"it returns": missing + "wait 200; alarm orders has no data after the promotion of v2; wait 600; v1 is STANDBY PROMOTED; " + v2Stays +
 			"orders 5; wait 62; after PASSED; after but had no data for 1; alarm none; v1 is RETIRED PROMOTED stop",
@@ -195,7 +203,7 @@ func TestBreachAfterThePromotionOnlyWarns(t *testing.T) {
 			"; alarm dona rollout rollback checkout --to v1; "
 	}
 	const ends = "wait 600; v1 is STANDBY PROMOTED; orders 5; wait 62; after BREACHED; alarm none; v1 is RETIRED PROMOTED stop"
-	runScripts(t, map[string]string{
+	runLongScripts(t, map[string]string{
 		"a migration":           "checked " + tenMinutes + "; up v1; accept v2 migration; promotes v2; " + warns("a migration was accepted") + ends,
 		"a later migration":     v2Checked + "wait 10; accept v2 migration; " + warns("a migration was accepted") + "after only raises an alarm",
 		"promote --all":         "checked " + tenMinutes + "; up v1; release v2; " + warns("an operator promoted v2 with --all") + ends,
@@ -210,7 +218,7 @@ func TestBreachAfterThePromotionOnlyWarns(t *testing.T) {
 
 func TestRestoredVariantBreachesToo(t *testing.T) {
 	const rollsBack = "wait 30; orders 0; wait 35; audited rollout.rollback 1; "
-	runScripts(t, map[string]string{
+	runLongScripts(t, map[string]string{
 		"the cause is elsewhere": v2Checked + rollsBack + `wait 15; after RESTORED_BREACHES: orders breaches on v1 too; alarm the cause is probably elsewhere;
 			wait 400; v2 is QUARANTINED ROLLED_BACK; outage 3600; wait 5; v2 is QUARANTINED ROLLED_BACK stop; after the cause is probably elsewhere; alarm none; silent; ` +
 			v2RolledBack + "audited rollout.promote 1",
