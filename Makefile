@@ -46,11 +46,15 @@ SYSTEM_PKGS := $(patsubst %/,./%,$(sort $(dir $(wildcard cmd/internal/systest/*/
 ALL_PKGS := $(filter %/verdict,$(SYSTEM_PKGS)) ./host/internal/testing/verdictsim ./cmd/internal/systest/{cli,twohosts,egress,pools} ./host/pool ./plugins ./builtin ./host/store/redis \
   ./host/internal/wiring/pluginadmin/recipes ./cmd/dona/internal/server/{demo,proxy} ./cmd/internal/systest/{singlehost,soak} ./examples/plugins $(SYSTEM_PKGS) ./...
 
-# Packages that share state between goroutines on the request and storage paths.
-RACE_PKGS := ./host ./host/internal/... ./host/{api,store,snapshot,session,service,rollout,delivery,audit,check,identity,pool} \
-  ./host/store/{embedded,redis} ./plugins ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
+# Packages that share state between goroutines on the request path, or in sessions and stores.
+RACE_PKGS := ./host/{session,store} ./plugins/runner ./sdk/dona ./sdk/dona/{donagrpc,identity,svidfile} \
   ./sdk/{dona/internal,internal}/... ./sdk/{worker,worker/upstream,plugin} ./cmd/dona/internal/server/{endpoint,proxy,register} \
   ./cmd/proxy-gateway/internal/{forward,wait} ./cmd/proxy-checker/internal/session
+
+# These share state too, but take over a quarter of an hour with the race detector. .ci/run does
+# that with their suites.
+SUITE_RACE_PKGS := ./host ./host/internal/... ./host/{api,snapshot,service,rollout,delivery,audit,check,identity,pool} \
+  ./host/store/{embedded,redis} ./plugins
 
 # $(call except,PATTERNS) lists every package that does not match the patterns.
 except = $(if $(1),$$($(GO) list ./... | grep -vxF "$$($(GO) list $(1))"),./...)
@@ -130,10 +134,12 @@ race: tools ## run the quick and the long tests with the race detector; requires
 race-quick: tools ## run the quick tests of RACE_PKGS with the race detector; accepts PKGS; requires a C compiler
 	@GORACE=atexit_sleep_ms=10 .ci/test $@ -tags faults -race -short -timeout 20m $(TESTFLAGS) $(or $(PKGS),$(RACE_PKGS))
 
-# .ci/run takes the packages of its suites from this list, in this order.
-.PHONY: list-long
+# .ci/run takes the packages of its suites from these lists, in this order.
+.PHONY: list-long list-race
 list-long:
 	@$(GO) list -e -tags faults $(ALL_PKGS)
+list-race:
+	@$(GO) list -e -tags faults $(SUITE_RACE_PKGS)
 
 # .ci/run fills the build cache for make compat while the long tests wait.
 .PHONY: precompile

@@ -7,11 +7,11 @@ suite_names() { awk '/^[a-z]/ { print $1 }' .ci/suites; }
 # targets_of SUITE... prints the make targets of those suites that have one.
 targets_of() { awk -v names=" $* " '/^[a-z]/ && $2 != "-" && index(names, " " $1 " ") { print $2 }' .ci/suites; }
 
-# list_test_files prints the test files of make test-long in the order in which their packages
-# should start, each after its suite and a tab.
+# list_test_files LIST prints the test files of the packages that the make target LIST prints, in
+# that order, each after its suite and a tab.
 list_test_files() {
   local packages package file
-  packages=$(make -s --no-print-directory list-long) || return
+  packages=$(make -s --no-print-directory "$1") || return
   for package in $packages; do
     for file in ".${package#"$module"}"/*_test.go; do
       if [ -f "$file" ]; then echo "${file#./}"; fi

@@ -51,7 +51,7 @@ func TestEachFixedStepCanFailTheRun(t *testing.T) {
 		t.Run(target, func(t *testing.T) {
 			c := newCheckout(t)
 			if target == "race-quick" {
-				c.write("host/FAULT", target)
+				c.write("sdk/FAULT", target)
 			} else {
 				c.write("FAULT", target)
 			}
@@ -90,13 +90,19 @@ func TestANamedSuiteRunsOnlyItsOwnTests(t *testing.T) {
 			packages = append(packages, path.Join("example.com/m", name))
 		}
 		slices.Sort(packages)
-		targets := []string{"tools", "list-long"}
+		targets := []string{"tools", "list-long", "list-race"}
+		var raced []string
+		if s.name == "pools" {
+			targets = append(targets, "race-quick")
+			raced = []string{"example.com/m/host/pool"}
+		}
 		if s.target != "-" {
 			targets = append(targets, s.target)
 		}
 
 		r := c.run(0, s.name)
 		c.expect("packages of "+s.name, r.after("test-long "), slices.Compact(packages)...)
+		c.expect("race tests of "+s.name, r.after("race-quick "), raced...)
 		if len(packages) > 0 {
 			targets = append(targets, "test-long")
 			c.expect("tests that "+s.name+" runs or skips", append(r.after("skip "), own...), everyTest...)
