@@ -110,6 +110,13 @@ func (d *deployment) newerRecords() map[string]proto.Message {
 	history, err := donav1.NewInsightsClient(d.connect("host/admin/operator", d.address)).ListRollouts(d.t.Context(), &donav1.ListRolloutsRequest{Service: "shop"})
 	must(d.t, err)
 	history.Rollouts = slices.DeleteFunc(history.Rollouts, (*donav1.RolloutDetail).GetCurrent)
+	for _, r := range history.Rollouts {
+		// Hosts after 0.7.0 repeat the stored time in the status.
+		if ended := r.Status.EndedUnix; ended != 0 && ended != r.EndedUnixMs/1000 {
+			d.t.Errorf("the status of a rollout that ended at %d ms has ended_unix %d", r.EndedUnixMs, ended)
+		}
+		r.Status.EndedUnix = 0
+	}
 	return map[string]proto.Message{
 		"service file":             &donav1.ExportReply{Content: flagsSection.ReplaceAllString(d.exportShop(), "")},
 		"value flags and segments": &donav1.ConfigSnapshot{Flags: query(d, &donav1.StatusReply{}, "status shop").GetConfig().GetFlags()},
