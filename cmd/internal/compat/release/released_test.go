@@ -29,6 +29,17 @@ var harnessEdits = []correction{
 // get a warning, if the list of changes has it. The test still checks the exit code.
 var newWarnings []correction
 
+// missingFeatures remove the expectation that a command fails because the release could not do
+// what it asks. No script that worked can depend on such a failure.
+var missingFeatures = []correction{{
+	File: "cmd/dona/internal/cli/testdata/script/plugin_kit.txt",
+	Old: `code 3 dona plugin new analysis my-check
+stderr 'cannot find the Dodona source tree; set --module-dir or DONA_MODULE_DIR'
+stderr 'a script, which requires no checkout: dona plugin install .* --exec NAME SCRIPT'
+`,
+	New: "exec dona plugin new analysis without-a-checkout\n",
+}}
+
 // quickTests cover the most commands and file formats in the least time.
 const quickTests = "^Test(Scripts|AgainstTheHost|StoreAgainstTheHost|DeclarativeGuide|ServiceFileDirectories|ServiceFileEdits|ValueFlagCommands)$"
 
@@ -77,7 +88,7 @@ func lockSource(t *testing.T, r release) {
 // only the files that differ, because another checkout may be compiling the others.
 func editTests(t *testing.T, r release) {
 	files := releasedFiles(t, r)
-	for _, edit := range slices.Concat(harnessEdits, newWarnings) {
+	for _, edit := range slices.Concat(harnessEdits, newWarnings, missingFeatures) {
 		text, err := edit.replace(files[edit.File])
 		must(t, err)
 		files[edit.File] = text
