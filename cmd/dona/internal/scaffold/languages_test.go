@@ -192,7 +192,7 @@ func TestProbes(t *testing.T) {
 		a.fails(call+healthy, "result +FAILURE\nclass +TARGET_STATUS")
 		a.fails(call+healthy+` --config '{"pth":"/"}'`, "/pth.*unknown field")
 		a.fails(call+a.system.Address(), "result +FAILURE\nclass +REFUSED")
-		a.fails(call+silent.Addr().String()+" --timeout 1s", "result +FAILURE\nclass +TIMEOUT")
+		a.fails(strings.Replace(call, "1m", "1s", 1)+silent.Addr().String(), "result +FAILURE\nclass +TIMEOUT")
 	})
 }
 
