@@ -99,6 +99,11 @@ func (d *deployment) storeBake(released version) (check func()) {
 			}
 			return nil
 		})
+		// From 0.7.0, a proxy uses the fallback only when the host allows it, which a restored one
+		// does not until the operator has confirmed its state.
+		if d.restored && since070(released) {
+			d.dona("store release")
+		}
 		systest.UntilWithin(t, patience, "the fallback serves a page that fails", func() bool {
 			body, err := get(http.DefaultClient, "http://"+proxy+"/broken")
 			must(t, err)

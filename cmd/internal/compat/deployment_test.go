@@ -30,6 +30,8 @@ const allowLoopbackProbes = "plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopba
 
 // deployment is a host and its clients in a temporary directory.
 type deployment struct {
+	restored bool // the store is from a backup
+
 	*systest.System
 	t           *testing.T
 	address     string // the host's gRPC address

@@ -53,6 +53,7 @@ func (d *deployment) restoreBackup(released version) {
 	d.cli = current
 	d.dona("store check --file backup.db")
 	d.dona("store restore backup.db --data-dir host/data")
+	d.restored = true
 	omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
 	if released.name == "0.3.0" {
 		omitted = append(omitted, "cluster-plugins")
