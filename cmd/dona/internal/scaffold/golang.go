@@ -90,7 +90,7 @@ func (p *project) addCheckoutModule(target string) error {
 	return nil
 }
 
-// ErrNoCheckout means that a folder does not hold the source of this project.
+// ErrNoCheckout means that a directory is not a checkout of this project.
 var ErrNoCheckout = errors.New("has no go.mod for " + Module)
 
 // IsCheckout reports whether a folder holds the source of this project: nil, an
