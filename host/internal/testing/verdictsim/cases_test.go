@@ -26,6 +26,7 @@ type exchange struct {
 
 	// Only generated releases use these.
 	action     action
+	message    uint64            // the same in all attempts of one action
 	editHeader func(http.Header) // of the request
 	json       string            // the response's body
 	faulty     bool              // the response gets faultHeader

@@ -11,6 +11,7 @@ import (
 var (
 	releaseCount   = flag.Uint64("releases", 0, "run this many generated releases, from -seed, and print their rates")
 	onlyHealthy    = flag.Bool("healthy", false, "skip the faulty ones among the generated releases")
+	onlyFaulty     = flag.Bool("faulty", false, "skip the healthy ones")
 	withoutInspect = flag.Bool("no-inspect", false, "turn inspect off in the settings of a new site")
 )
 
@@ -25,6 +26,9 @@ func healthyGroups() []releaseGroup {
 		{"All", releasePlan.healthy},
 		{"Unchanged, without an outage", func(p releasePlan) bool { return p.healthy() && p.fix == "" && !p.hasOutage() }},
 		{"Unchanged, with an outage", func(p releasePlan) bool { return p.healthy() && p.fix == "" && p.hasOutage() }},
+		{"With failures that a retry repairs", func(p releasePlan) bool { return p.healthy() && p.rejectsFirstAttempts() }},
+		{"With a stale tab", func(p releasePlan) bool { return p.healthy() && p.has(staleTab) }},
+		{"With clients that have no unit", func(p releasePlan) bool { return p.healthy() && p.withoutUnits }},
 	}
 	for _, f := range fixes {
 		groups = append(groups, releaseGroup{"With " + string(f), func(p releasePlan) bool { return p.fix == f }})
@@ -38,8 +42,16 @@ func faultyGroups() (groups []releaseGroup) {
 	}
 	add("All", func(releasePlan) bool { return true })
 	add("1 or 2 users", func(p releasePlan) bool { return p.users < 4 })
-	add("4 or more users, a route always fails", func(p releasePlan) bool { return p.users >= 4 && p.fault.share == 1 })
+	add("4 or more users, a usual route always fails", func(p releasePlan) bool { return p.users >= 4 && p.fault.breaksUsualRoute() })
+	add("Likewise, without slowness", func(p releasePlan) bool {
+		return p.users >= 4 && p.fault.breaksUsualRoute() && p.fault.symptom != "slow"
+	})
 	add("4 or more users, it fails half the time", func(p releasePlan) bool { return p.users >= 4 && p.fault.share < 1 })
+	add("Only two users meet it", func(p releasePlan) bool { return p.fault.users == 2 })
+	add("A rare route of one-time visitors", func(p releasePlan) bool { return p.fault.action == loadIcon })
+	add("Lost sessions", func(p releasePlan) bool { return p.fault.symptom == lostSessions })
+	add("The old version then refuses saves", func(p releasePlan) bool { return p.fault.migrates })
+	add("Clients that have no unit", func(p releasePlan) bool { return p.withoutUnits })
 	add("Met during the steps", func(p releasePlan) bool { return p.fault.delay == 0 && p.absence == 0 })
 	add("Met when the users return", func(p releasePlan) bool { return p.absence > 0 })
 	add("Begins while the promoted version is in use", func(p releasePlan) bool { return p.fault.delay > 0 && p.absence == 0 })
@@ -55,6 +67,7 @@ type groupTotals struct {
 
 	otherCause, rolledBack, stuck, warned, quiet int
 
+	returned         int   // after a rollback, to the new version
 	withOldPages     int   // releases that stayed promoted
 	failed           []int // of each release that was rolled back
 	promotionSeconds []int
@@ -78,6 +91,9 @@ func (g releaseGroup) totals(results map[uint64]releaseResult) (n groupTotals) {
 			n.warned++
 		default:
 			n.quiet++
+		}
+		if r.returned {
+			n.returned++
 		}
 		if !r.rolledBack && r.oldPages > 0 {
 			n.withOldPages++
@@ -105,7 +121,8 @@ func TestGeneratedReleases(t *testing.T) {
 	results := map[uint64]releaseResult{}
 	for seed := *firstSeed; seed < *firstSeed+*releaseCount; seed++ {
 		p := generateRelease(seed)
-		if *onlyHealthy && !p.healthy() {
+		skipped := *onlyHealthy && !p.healthy() || *onlyFaulty && p.healthy()
+		if skipped {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -119,10 +136,10 @@ func TestGeneratedReleases(t *testing.T) {
 		n := group.totals(results)
 		fmt.Printf("| %s | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.stuck, n.warned, n.withOldPages, medianAndP95(n.promotionSeconds))
 	}
-	fmt.Println("\n| Faulty releases | Count | Rolled back | Rolled back for another cause | Stuck | Warned | Missed | Failed requests until the rollback: median, p95 |")
-	fmt.Println("|---|---|---|---|---|---|---|---|")
+	fmt.Println("\n| Faulty releases | Count | Rolled back | Of those, undone | Rolled back for another cause | Not promoted | Warned | Missed | Failed requests until the rollback: median, p95 |")
+	fmt.Println("|---|---|---|---|---|---|---|---|---|")
 	for _, group := range faultyGroups() {
 		n := group.totals(results)
-		fmt.Printf("| %s | %d | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.otherCause, n.stuck, n.warned, n.quiet, medianAndP95(n.failed))
+		fmt.Printf("| %s | %d | %d | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.returned, n.otherCause, n.stuck, n.warned, n.quiet, medianAndP95(n.failed))
 	}
 }

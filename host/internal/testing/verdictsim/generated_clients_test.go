@@ -16,6 +16,7 @@ import (
 
 // Users are numbered from 0. A client's number determines its address and its cookie jar.
 const (
+	firstTab     = 900
 	firstCaller  = 1000
 	firstBot     = 2000
 	firstVisitor = 3000
@@ -70,6 +71,9 @@ func (g *generatedSite) runClients(ctx context.Context) {
 			})
 		}
 	}
+	if p.has(staleTab) {
+		start(firstTab, siteClient.pollWithExpiredToken)
+	}
 	if p.fix != "" {
 		start(firstBot, siteClient.meetFix)
 	}
@@ -116,7 +120,20 @@ func (c siteClient) callAPI() {
 func (c siteClient) visitOnce() {
 	for ; c.rest(20 * time.Second); c.number++ {
 		c.do(viewHome)
+		if c.random.IntN(3) == 0 {
+			c.do(loadIcon)
+		}
 		c.repeat(c.random.IntN(3), 2*time.Second, viewArticle)
+	}
+}
+
+// pollWithExpiredToken is a forgotten tab. Both versions refuse it, on a route that works for the others.
+func (c siteClient) pollWithExpiredToken() {
+	for c.rest(30 * time.Second) {
+		c.do(viewBoard.invalid(http.StatusUnauthorized))
+		if c.random.IntN(10) == 0 {
+			c.do(viewHome)
+		}
 	}
 }
 
@@ -174,17 +191,23 @@ func (c siteClient) repeat(times int, pause time.Duration, a action) {
 
 // attempt retries a failed action up to four times, unless the user gives up earlier.
 func (c siteClient) attempt(a action) {
-	for retries := c.random.IntN(5); !c.do(a) && retries > 0; retries-- {
+	message := c.random.Uint64()
+	for retries := c.random.IntN(5); !c.send(a, message) && retries > 0; retries-- {
 		c.sleep(between(c.random, 2*time.Second, 15*time.Second))
+		if c.isLoggedOut(c.number) {
+			c.do(logIn)
+		}
 	}
 }
 
-// do sends one request, counts its harm, and reports whether the client got what it wanted.
-func (c siteClient) do(a action) bool {
+func (c siteClient) do(a action) { c.send(a, c.random.Uint64()) }
+
+// send sends one request, counts its harm, and reports whether the client got what it wanted.
+func (c siteClient) send(a action, message uint64) bool {
 	if c.ctx.Err() != nil {
 		return true
 	}
-	x := &exchange{action: a, dice: c.random.Float64(), editHeader: func(h http.Header) { c.identify(a, h) }}
+	x := &exchange{action: a, message: message, dice: c.random.Float64(), editHeader: func(h http.Header) { c.identify(a, h) }}
 	x.request = request{
 		client: c.number, method: a.method, path: strings.Replace(a.path, "ID", fmt.Sprint(c.random.IntN(5000)), 1),
 		status: cmp.Or(a.status, http.StatusOK), bytes: len(body),

@@ -21,6 +21,7 @@ import (
 // releaseResult is what an operator and the clients saw of a generated release.
 type releaseResult struct {
 	rolledBack    bool
+	returned      bool           // and the traffic then went back to the new version
 	otherCause    bool           // a faulty release was rolled back, but not for its fault
 	promotedAfter time.Duration  // 0 = never
 	warning       string         // the first alarm, or the reason of the first hold; see mayDescribeFault
@@ -33,8 +34,8 @@ type releaseResult struct {
 func (r releaseResult) stuck() bool { return !r.rolledBack && r.promotedAfter == 0 }
 
 func (r releaseResult) String() string {
-	return fmt.Sprintf("rolled_back=%t other_cause=%t promoted_after=%s failed=%d old_pages=%d warning=%q reason=%q",
-		r.rolledBack, r.otherCause, r.promotedAfter, r.failed, r.oldPages, r.warning, r.reason)
+	return fmt.Sprintf("rolled_back=%t returned=%t other_cause=%t promoted_after=%s failed=%d old_pages=%d warning=%q reason=%q",
+		r.rolledBack, r.returned, r.otherCause, r.promotedAfter, r.failed, r.oldPages, r.warning, r.reason)
 }
 
 // asNewSite applies the rollout settings that dona setup gives a new site.
@@ -51,6 +52,7 @@ func (p releasePlan) run(t *testing.T) releaseResult {
 	var clients sync.WaitGroup
 	var stopClients context.CancelFunc
 	c := scenario{trace: publicPages, rehearse: true, settings: asNewSite, seed: p.seed, proxyCount: p.proxies, before: p.history}
+	c.notSticky = p.withoutUnits
 	c.history = func(s *simulation) {
 		site = newGeneratedSite(p, s, s.started)
 		s.release.respond = site.respond
@@ -71,8 +73,22 @@ func (p releasePlan) run(t *testing.T) releaseResult {
 		detail := s.detail()
 		site.result.reason, site.result.canary = detail.Status.Reason, detail.Comparison.GetAll().GetCanary()
 		site.result.otherCause = site.result.rolledBack && !p.healthy() && !site.mayDescribeFault(detail.Status.Reason)
+		if site.result.rolledBack && site.isMigrated() {
+			site.awaitReturn()
+		}
 	})
 	return site.result
+}
+
+// awaitReturn follows a rollback to a version that no longer suits the data.
+func (g *generatedSite) awaitReturn() {
+	returned := func() bool { return g.sim.count(rollout.Rollback) > 1 }
+	for end := time.Now().Add(g.plan.observation); time.Now().Before(end) && !returned(); {
+		time.Sleep(time.Second)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.result.returned = returned()
 }
 
 // observe records the state of the release, and reports whether it was rolled back.

@@ -24,6 +24,7 @@ type action struct {
 var (
 	viewHome    = action{method: "GET", path: "/"}
 	viewArticle = action{method: "GET", path: "/articles/ID"}
+	loadIcon    = action{name: "icon", method: "GET", path: "/touch.ico"}
 	logIn       = action{method: "POST", path: "/login"}
 	viewBoard   = action{name: "board", method: "GET", path: "/board"}
 	viewNote    = action{name: "note", method: "GET", path: "/notes/ID"}
@@ -81,11 +82,15 @@ type generatedSite struct {
 	limitStatus       int
 	limits            map[bool]*rate.Limiter // each version counts for itself
 
+	rejections int // how often a provider that rejects first attempts does so
+
 	faultOccurred atomic.Bool
 
-	mu       sync.Mutex
-	promoted time.Time
-	result   releaseResult
+	mu        sync.Mutex
+	attempts  map[uint64]int // by exchange.message
+	loggedOut map[int]bool   // by client
+	promoted  time.Time
+	result    releaseResult
 }
 
 func newGeneratedSite(p releasePlan, s *simulation, released time.Time) *generatedSite {
@@ -94,6 +99,9 @@ func newGeneratedSite(p releasePlan, s *simulation, released time.Time) *generat
 		plan: p, sim: s, released: released,
 		invalidFormStatus: choose(random, 200, 400, 422),
 		limitStatus:       choose(random, 429, 503),
+		rejections:        choose(random, 1, 1, 2),
+		attempts:          map[uint64]int{},
+		loggedOut:         map[int]bool{},
 		limits:            map[bool]*rate.Limiter{false: rate.NewLimiter(2, 1), true: rate.NewLimiter(2, 1)},
 	}
 	addOutage := func(m mishap, duration time.Duration) {
@@ -124,11 +132,15 @@ func (g *generatedSite) respond(x *exchange) {
 	switch a := x.action; {
 	case a.limited && !g.limits[x.canary].Allow():
 		x.status = g.limitStatus
-	case g.isDown(a):
+	case g.isDown(a), g.providerRejects(x):
 		x.status = http.StatusInternalServerError
+	case g.plan.fault.symptom == lostSessions:
+		g.checkSession(x)
+	case !x.canary && a == saveNote && g.isMigrated():
+		x.status, x.faulty = http.StatusConflict, true
 	case x.canary && a.afterFix != 0:
 		x.status = a.afterFix
-	case x.canary && g.isBroken(a) && x.dice < g.plan.fault.share:
+	case x.canary && g.isBroken(x) && x.dice < g.plan.fault.share:
 		symptoms[g.plan.fault.symptom](x)
 		x.faulty = true
 		g.faultOccurred.Store(true)
@@ -147,8 +159,48 @@ func (g *generatedSite) isDown(a action) bool {
 	return false
 }
 
-func (g *generatedSite) isBroken(a action) bool {
-	f := g.plan.fault
-	affected := a.name != "" && (f.action == a || f.action == everyAction)
-	return affected && (f.delay == 0 || g.sincePromotion() >= f.delay)
+// providerRejects counts an attempt, whichever version makes it.
+func (g *generatedSite) providerRejects(x *exchange) bool {
+	m, usesProvider := map[action]mishap{saveNote: rejectedWrites, viewNote: rejectedReads}[x.action]
+	if !usesProvider || !g.plan.has(m) || time.Until(g.timeOf(m)) > 0 {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.attempts[x.message]++
+	return g.attempts[x.message] <= g.rejections
+}
+
+// checkSession gives the versions shared sessions, of which the new one ends each that it gets.
+func (g *generatedSite) checkSession(x *exchange) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case x.action == logIn:
+		delete(g.loggedOut, x.client)
+		x.status, x.location = http.StatusSeeOther, viewBoard.path
+	case x.action.name == "", x.client >= firstCaller:
+	case g.loggedOut[x.client], x.canary:
+		x.status, x.faulty = http.StatusForbidden, true
+		g.loggedOut[x.client] = true
+		g.faultOccurred.Store(true)
+	}
+}
+
+func (g *generatedSite) isLoggedOut(client int) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.loggedOut[client]
+}
+
+func (g *generatedSite) isMigrated() bool {
+	return g.plan.fault.migrates && g.sincePromotion() >= g.plan.fault.delay
+}
+
+func (g *generatedSite) isBroken(x *exchange) bool {
+	f, a := g.plan.fault, x.action
+	onRoute := a.name != "" && (f.action == a || f.action == everyAction)
+	forClient := f.users == 0 || x.client < f.users
+	begun := f.delay == 0 || g.sincePromotion() >= f.delay
+	return onRoute && forClient && begun
 }

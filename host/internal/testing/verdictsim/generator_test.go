@@ -18,6 +18,8 @@ type releasePlan struct {
 	visitors bool          // one-time visitors read the public pages
 	callers  int           // programs with an API key and no cookies
 	proxies  int
+	// withoutUnits turns sticky sessions off, so that only their addresses tell the clients apart.
+	withoutUnits bool
 
 	history     time.Duration // how long the site has traffic before the release
 	absence     time.Duration // how long its clients then stay away
@@ -40,10 +42,15 @@ const (
 	rateLimit      mishap = "a rate limit"
 	shortOutage    mishap = "a short outage"
 	longOutage     mishap = "a long outage"
+	staleTab       mishap = "a stale tab"
+	// From then on, a provider rejects the first attempts of each save, or of each read of a note.
+	rejectedWrites mishap = "rejected first writes"
+	rejectedReads  mishap = "rejected first reads"
 )
 
 var mishapPercent = map[mishap]int{
 	wrongPasswords: 40, invalidForms: 60, deletedRecord: 30, oldBug: 30, bots: 40, rateLimit: 15, shortOutage: 15, longOutage: 10,
+	staleTab: 15, rejectedWrites: 10, rejectedReads: 10,
 }
 
 // A fix makes a healthy version reject requests that the old one accepted.
@@ -65,7 +72,13 @@ type fault struct {
 	action  action        // or everyAction
 	share   float64       // of those requests
 	delay   time.Duration // after the promotion; 0 = from the start
+	users   int           // only this many meet it; 0 = all
+	// migrates means that the old version refuses saves once the fault has begun.
+	migrates bool
 }
+
+// lostSessions stands in for a symptom. The new version rejects and ends every session that it gets.
+const lostSessions = "lost sessions"
 
 var everyAction = action{name: "everything"}
 
@@ -86,6 +99,8 @@ func generateRelease(seed uint64) releasePlan {
 		proxies:  choose(random, 1, 2),
 		absence:  choose(random, 0, 15*time.Minute),
 		mishaps:  map[mishap]time.Duration{},
+
+		withoutUnits: random.IntN(6) == 0,
 	}
 	// Each user of a larger site is less active.
 	p.pause = choose(random, 20*time.Second, time.Minute) + time.Duration(p.users)*time.Second/2
@@ -100,7 +115,7 @@ func generateRelease(seed uint64) releasePlan {
 	}
 	switch {
 	case seed%3 == 0:
-		p.fault = generateFault(random, p.callers > 0)
+		p.fault = generateFault(random, p)
 	case random.IntN(3) == 0:
 		p.fix = choose(random, fixes...)
 	}
@@ -110,13 +125,13 @@ func generateRelease(seed uint64) releasePlan {
 	return p
 }
 
-func generateFault(random *rand.Rand, hasAPI bool) fault {
+func generateFault(random *rand.Rand, p releasePlan) fault {
 	f := fault{symptom: choose(random, slices.Sorted(maps.Keys(symptoms))...), share: choose(random, 1, 1, 0.5)}
 	if random.IntN(4) == 0 { // server errors are the most common
 		f.symptom = "failure"
 	}
 	targets := []action{viewBoard, viewNote, saveNote, archiveNote, everyAction}
-	if hasAPI {
+	if p.callers > 0 {
 		targets = append(targets, createItem)
 	}
 	f.action = choose(random, targets...)
@@ -129,7 +144,30 @@ func generateFault(random *rand.Rand, hasAPI bool) fault {
 	if random.IntN(3) == 0 { // within the standby time, so that a rollback is possible
 		f.delay = between(random, 30*time.Second, 3*time.Minute)
 	}
+	if p.users < 4 {
+		return f
+	}
+	switch random.IntN(10) {
+	case 0, 1:
+		symptom := choose(random, "failure", "failure", "denied", "client-error", "not-found")
+		return fault{symptom: symptom, action: choose(random, viewNote, saveNote), share: 1, delay: f.delay, users: 2}
+	case 2:
+		return fault{symptom: "failure", action: viewBoard, share: 1, delay: between(random, 30*time.Second, 3*time.Minute), migrates: true}
+	case 3:
+		return fault{symptom: lostSessions, action: everyAction, share: 1}
+	case 4:
+		if p.visitors {
+			return fault{symptom: "failure", action: loadIcon, share: 1}
+		}
+	}
 	return f
+}
+
+// breaksUsualRoute reports whether a route that the users often use always fails for all of them.
+func (f fault) breaksUsualRoute() bool {
+	special := f.migrates || f.symptom == lostSessions
+	rare := f.users > 0 || f.action == loadIcon
+	return f.share == 1 && !special && !rare
 }
 
 func (p releasePlan) has(m mishap) bool {
@@ -137,10 +175,17 @@ func (p releasePlan) has(m mishap) bool {
 	return found
 }
 
-func (p releasePlan) healthy() bool   { return p.fault == fault{} }
-func (p releasePlan) hasOutage() bool { return p.has(shortOutage) || p.has(longOutage) }
+func (p releasePlan) healthy() bool { return p.fault == fault{} }
+func (p releasePlan) hasOutage() bool {
+	return p.has(shortOutage) || p.has(longOutage) || p.rejectsFirstAttempts()
+}
+
+func (p releasePlan) rejectsFirstAttempts() bool {
+	return p.has(rejectedWrites) || p.has(rejectedReads)
+}
 
 func (p releasePlan) String() string {
-	return fmt.Sprintf("users=%d pause=%s visitors=%t callers=%d proxies=%d absence=%s mishaps=%v fix=%q fault=%q on %q share=%g delay=%s",
-		p.users, p.pause, p.visitors, p.callers, p.proxies, p.absence, p.mishaps, p.fix, p.fault.symptom, p.fault.action.name, p.fault.share, p.fault.delay)
+	return fmt.Sprintf("users=%d pause=%s visitors=%t callers=%d proxies=%d without_units=%t absence=%s mishaps=%v fix=%q fault=%q on %q share=%g delay=%s affected=%d migrates=%t",
+		p.users, p.pause, p.visitors, p.callers, p.proxies, p.withoutUnits, p.absence, p.mishaps, p.fix,
+		p.fault.symptom, p.fault.action.name, p.fault.share, p.fault.delay, p.fault.users, p.fault.migrates)
 }
