@@ -9333,6 +9333,8 @@ type SuspectedRoute struct {
 	// With inspect: the change that the other fields describe, and then the others in those responses.
 	// The symptom is "shape", or "media-type" for the kind of the whole response.
 	Shapes        []*ShapeChange `protobuf:"bytes,10,rep,name=shapes,proto3" json:"shapes,omitempty"`
+	Testable      bool           `protobuf:"varint,11,opt,name=testable,proto3" json:"testable,omitempty"`                                  // the clients' retries fail too, so a test can settle it
+	WorksOnStable bool           `protobuf:"varint,12,opt,name=works_on_stable,json=worksOnStable,proto3" json:"works_on_stable,omitempty"` // stable has done much better meanwhile, with the same kind of attempt
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9435,6 +9437,20 @@ func (x *SuspectedRoute) GetShapes() []*ShapeChange {
 		return x.Shapes
 	}
 	return nil
+}
+
+func (x *SuspectedRoute) GetTestable() bool {
+	if x != nil {
+		return x.Testable
+	}
+	return false
+}
+
+func (x *SuspectedRoute) GetWorksOnStable() bool {
+	if x != nil {
+		return x.WorksOnStable
+	}
+	return false
 }
 
 // FailedRoute is a route, or one page of it, that has worked on stable and only failed on the canary.
@@ -9981,6 +9997,8 @@ type CallSample struct {
 	Uncounted     bool                `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
 	SharedRoute   bool                `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
 	Shapes        []*ShapeObservation `protobuf:"bytes,29,rep,name=shapes,proto3" json:"shapes,omitempty"`                               // with RouteWatch.inspect; at most 64
+	Repetition    bool                `protobuf:"varint,30,opt,name=repetition,proto3" json:"repetition,omitempty"`                      // the proxy sent a failed read to the same variant again; always uncounted
+	OwnPage       bool                `protobuf:"varint,31,opt,name=own_page,json=ownPage,proto3" json:"own_page,omitempty"`             // the request does not come from an open page of another variant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10216,6 +10234,20 @@ func (x *CallSample) GetShapes() []*ShapeObservation {
 		return x.Shapes
 	}
 	return nil
+}
+
+func (x *CallSample) GetRepetition() bool {
+	if x != nil {
+		return x.Repetition
+	}
+	return false
+}
+
+func (x *CallSample) GetOwnPage() bool {
+	if x != nil {
+		return x.OwnPage
+	}
+	return false
 }
 
 // A part of the old version's responses that the new version has never returned.
@@ -11289,7 +11321,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\x125\n" +
 	"\n" +
 	"new_errors\x18\x10 \x03(\v2\x16.dona.v1.UncaughtErrorR\tnewErrors\x12'\n" +
-	"\x0ferrors_compared\x18\x11 \x01(\bR\x0eerrorsCompared\"\xb7\x02\n" +
+	"\x0ferrors_compared\x18\x11 \x01(\bR\x0eerrorsCompared\"\xfb\x02\n" +
 	"\x0eSuspectedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x16\n" +
@@ -11301,7 +11333,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rolder_callers\x18\b \x01(\bR\folderCallers\x12\x1c\n" +
 	"\trecurring\x18\t \x01(\bR\trecurring\x12,\n" +
 	"\x06shapes\x18\n" +
-	" \x03(\v2\x14.dona.v1.ShapeChangeR\x06shapes\"\xc7\x04\n" +
+	" \x03(\v2\x14.dona.v1.ShapeChangeR\x06shapes\x12\x1a\n" +
+	"\btestable\x18\v \x01(\bR\btestable\x12&\n" +
+	"\x0fworks_on_stable\x18\f \x01(\bR\rworksOnStable\"\xc7\x04\n" +
 	"\vFailedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x12\n" +
@@ -11347,7 +11381,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
 	"\bvisitors\x18\a \x01(\x04R\bvisitors\x12+\n" +
-	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\xc7\a\n" +
+	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\x82\b\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +
@@ -11379,7 +11413,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04test\x18\x1a \x01(\bR\x04test\x12\x1c\n" +
 	"\tuncounted\x18\x1b \x01(\bR\tuncounted\x12!\n" +
 	"\fshared_route\x18\x1c \x01(\bR\vsharedRoute\x121\n" +
-	"\x06shapes\x18\x1d \x03(\v2\x19.dona.v1.ShapeObservationR\x06shapes\"Q\n" +
+	"\x06shapes\x18\x1d \x03(\v2\x19.dona.v1.ShapeObservationR\x06shapes\x12\x1e\n" +
+	"\n" +
+	"repetition\x18\x1e \x01(\bR\n" +
+	"repetition\x12\x19\n" +
+	"\bown_page\x18\x1f \x01(\bR\aownPage\"Q\n" +
 	"\vShapeChange\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +

@@ -722,6 +722,7 @@ type TrafficState struct {
 	GraphqlErrors   []byte                 `protobuf:"bytes,9,opt,name=graphql_errors,json=graphqlErrors,proto3" json:"graphql_errors,omitempty"`         // one more counter for the rows of clients that have any
 	Visitors        []byte                 `protobuf:"bytes,10,opt,name=visitors,proto3" json:"visitors,omitempty"`                                       // table of each visitor's symptoms; see internal/comparison
 	VisitorRequests uint64                 `protobuf:"varint,11,opt,name=visitor_requests,json=visitorRequests,proto3" json:"visitor_requests,omitempty"` // the requests in that table; it is used only if it has all of them
+	Addresses       []*AddressSymptom      `protobuf:"bytes,12,rep,name=addresses,proto3" json:"addresses,omitempty"`                                     // the most affected of the clients without a unit
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -833,6 +834,74 @@ func (x *TrafficState) GetVisitorRequests() uint64 {
 	return 0
 }
 
+func (x *TrafficState) GetAddresses() []*AddressSymptom {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+// AddressSymptom counts the responses with a symptom to one address, from both variants.
+type AddressSymptom struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        uint32                 `protobuf:"fixed32,1,opt,name=source,proto3" json:"source,omitempty"`
+	Symptom       uint32                 `protobuf:"varint,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddressSymptom) Reset() {
+	*x = AddressSymptom{}
+	mi := &file_state_v1_comparison_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddressSymptom) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddressSymptom) ProtoMessage() {}
+
+func (x *AddressSymptom) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddressSymptom.ProtoReflect.Descriptor instead.
+func (*AddressSymptom) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *AddressSymptom) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *AddressSymptom) GetSymptom() uint32 {
+	if x != nil {
+		return x.Symptom
+	}
+	return 0
+}
+
+func (x *AddressSymptom) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // svc/<service>/accepted: deliberate differences of variants that are not promoted yet.
 type AcceptedDifferences struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -843,7 +912,7 @@ type AcceptedDifferences struct {
 
 func (x *AcceptedDifferences) Reset() {
 	*x = AcceptedDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[9]
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +924,7 @@ func (x *AcceptedDifferences) String() string {
 func (*AcceptedDifferences) ProtoMessage() {}
 
 func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[9]
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +937,7 @@ func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedDifferences.ProtoReflect.Descriptor instead.
 func (*AcceptedDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AcceptedDifferences) GetVariants() []*VariantDifferences {
@@ -888,7 +957,7 @@ type VariantDifferences struct {
 
 func (x *VariantDifferences) Reset() {
 	*x = VariantDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +969,7 @@ func (x *VariantDifferences) String() string {
 func (*VariantDifferences) ProtoMessage() {}
 
 func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +982,7 @@ func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantDifferences.ProtoReflect.Descriptor instead.
 func (*VariantDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VariantDifferences) GetVariant() string {
@@ -945,7 +1014,7 @@ type CohortDraw struct {
 
 func (x *CohortDraw) Reset() {
 	*x = CohortDraw{}
-	mi := &file_state_v1_comparison_proto_msgTypes[11]
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1026,7 @@ func (x *CohortDraw) String() string {
 func (*CohortDraw) ProtoMessage() {}
 
 func (x *CohortDraw) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[11]
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1039,7 @@ func (x *CohortDraw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CohortDraw.ProtoReflect.Descriptor instead.
 func (*CohortDraw) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CohortDraw) GetNumber() uint32 {
@@ -1019,7 +1088,7 @@ type SuspectRoute_Client struct {
 
 func (x *SuspectRoute_Client) Reset() {
 	*x = SuspectRoute_Client{}
-	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	mi := &file_state_v1_comparison_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1100,7 @@ func (x *SuspectRoute_Client) String() string {
 func (*SuspectRoute_Client) ProtoMessage() {}
 
 func (x *SuspectRoute_Client) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	mi := &file_state_v1_comparison_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1203,7 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x06client\x18\x02 \x01(\aR\x06client\x12'\n" +
 	"\x0fprevious_client\x18\x03 \x01(\aR\x0epreviousClient\x12!\n" +
 	"\fbasis_points\x18\x04 \x01(\rR\vbasisPoints\x12\x16\n" +
-	"\x06canary\x18\x05 \x01(\bR\x06canary\"\x8a\x03\n" +
+	"\x06canary\x18\x05 \x01(\bR\x06canary\"\xc2\x03\n" +
 	"\fTrafficState\x120\n" +
 	"\x06counts\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x06counts\x12\x18\n" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x16\n" +
@@ -1150,7 +1219,12 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x0egraphql_errors\x18\t \x01(\fR\rgraphqlErrors\x12\x1a\n" +
 	"\bvisitors\x18\n" +
 	" \x01(\fR\bvisitors\x12)\n" +
-	"\x10visitor_requests\x18\v \x01(\x04R\x0fvisitorRequests\"O\n" +
+	"\x10visitor_requests\x18\v \x01(\x04R\x0fvisitorRequests\x126\n" +
+	"\taddresses\x18\f \x03(\v2\x18.state.v1.AddressSymptomR\taddresses\"X\n" +
+	"\x0eAddressSymptom\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\aR\x06source\x12\x18\n" +
+	"\asymptom\x18\x02 \x01(\rR\asymptom\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\"O\n" +
 	"\x13AcceptedDifferences\x128\n" +
 	"\bvariants\x18\x01 \x03(\v2\x1c.state.v1.VariantDifferencesR\bvariants\"P\n" +
 	"\x12VariantDifferences\x12\x18\n" +
@@ -1178,7 +1252,7 @@ func file_state_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_state_v1_comparison_proto_rawDescData
 }
 
-var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_state_v1_comparison_proto_goTypes = []any{
 	(*ComparisonState)(nil),     // 0: state.v1.ComparisonState
 	(*RouteLedger)(nil),         // 1: state.v1.RouteLedger
@@ -1189,42 +1263,44 @@ var file_state_v1_comparison_proto_goTypes = []any{
 	(*RememberedPage)(nil),      // 6: state.v1.RememberedPage
 	(*VisitorAssignment)(nil),   // 7: state.v1.VisitorAssignment
 	(*TrafficState)(nil),        // 8: state.v1.TrafficState
-	(*AcceptedDifferences)(nil), // 9: state.v1.AcceptedDifferences
-	(*VariantDifferences)(nil),  // 10: state.v1.VariantDifferences
-	(*CohortDraw)(nil),          // 11: state.v1.CohortDraw
-	(*SuspectRoute_Client)(nil), // 12: state.v1.SuspectRoute.Client
-	(*v1.Comparison)(nil),       // 13: dona.v1.Comparison
-	(*v1.RouteOpinions)(nil),    // 14: dona.v1.RouteOpinions
-	(*v1.FailedRoute)(nil),      // 15: dona.v1.FailedRoute
-	(*v1.Page)(nil),             // 16: dona.v1.Page
-	(*v1.ComparedTraffic)(nil),  // 17: dona.v1.ComparedTraffic
+	(*AddressSymptom)(nil),      // 9: state.v1.AddressSymptom
+	(*AcceptedDifferences)(nil), // 10: state.v1.AcceptedDifferences
+	(*VariantDifferences)(nil),  // 11: state.v1.VariantDifferences
+	(*CohortDraw)(nil),          // 12: state.v1.CohortDraw
+	(*SuspectRoute_Client)(nil), // 13: state.v1.SuspectRoute.Client
+	(*v1.Comparison)(nil),       // 14: dona.v1.Comparison
+	(*v1.RouteOpinions)(nil),    // 15: dona.v1.RouteOpinions
+	(*v1.FailedRoute)(nil),      // 16: dona.v1.FailedRoute
+	(*v1.Page)(nil),             // 17: dona.v1.Page
+	(*v1.ComparedTraffic)(nil),  // 18: dona.v1.ComparedTraffic
 }
 var file_state_v1_comparison_proto_depIdxs = []int32{
 	8,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
 	8,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
 	8,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
 	8,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
-	13, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
+	14, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
 	8,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
 	8,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
 	8,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
 	7,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
-	14, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
+	15, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
 	1,  // 10: state.v1.ComparisonState.ledger:type_name -> state.v1.RouteLedger
 	3,  // 11: state.v1.ComparisonState.redirects:type_name -> state.v1.RouteRedirect
 	4,  // 12: state.v1.ComparisonState.addresses:type_name -> state.v1.AddressRecord
 	2,  // 13: state.v1.RouteLedger.suspects:type_name -> state.v1.SuspectRoute
-	15, // 14: state.v1.SuspectRoute.counts:type_name -> dona.v1.FailedRoute
-	12, // 15: state.v1.SuspectRoute.clients:type_name -> state.v1.SuspectRoute.Client
+	16, // 14: state.v1.SuspectRoute.counts:type_name -> dona.v1.FailedRoute
+	13, // 15: state.v1.SuspectRoute.clients:type_name -> state.v1.SuspectRoute.Client
 	6,  // 16: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
-	16, // 17: state.v1.RememberedPage.page:type_name -> dona.v1.Page
-	17, // 18: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	10, // 19: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	17, // 17: state.v1.RememberedPage.page:type_name -> dona.v1.Page
+	18, // 18: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	9,  // 19: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
+	11, // 20: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
@@ -1238,7 +1314,7 @@ func file_state_v1_comparison_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_comparison_proto_rawDesc), len(file_state_v1_comparison_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -92,6 +92,8 @@ type ReleaseOutcomes struct {
 	Newcomers        []uint32                `protobuf:"fixed32,12,rep,packed,name=newcomers,proto3" json:"newcomers,omitempty"`                           // the latest visitors that are known to be new
 	OldClients       []uint32                `protobuf:"fixed32,13,rep,packed,name=old_clients,json=oldClients,proto3" json:"old_clients,omitempty"`       // the first two of the earlier variants, from callers up to 0.6.0
 	CallsWithoutUnit uint32                  `protobuf:"varint,14,opt,name=calls_without_unit,json=callsWithoutUnit,proto3" json:"calls_without_unit,omitempty"`
+	Restored         bool                    `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"` // a rollback has given the variant its traffic back
+	Before           []byte                  `protobuf:"bytes,16,opt,name=before,proto3" json:"before,omitempty"`      // then, a table of its responses before it was replaced
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -224,6 +226,20 @@ func (x *ReleaseOutcomes) GetCallsWithoutUnit() uint32 {
 	return 0
 }
 
+func (x *ReleaseOutcomes) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
+func (x *ReleaseOutcomes) GetBefore() []byte {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
 // The latest outcomes of a page, a route or the service, since it had a symptom on the new version.
 type OutcomeLog struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -241,6 +257,7 @@ type OutcomeLog struct {
 	ShapeId       uint32            `protobuf:"fixed32,11,opt,name=shape_id,json=shapeId,proto3" json:"shape_id,omitempty"`
 	Shapes        []*v1.ShapeChange `protobuf:"bytes,12,rep,name=shapes,proto3" json:"shapes,omitempty"` // that change, and the others of its latest response
 	UsualRate     float32           `protobuf:"fixed32,13,opt,name=usual_rate,json=usualRate,proto3" json:"usual_rate,omitempty"`
+	Regressed     []uint32          `protobuf:"fixed32,14,rep,packed,name=regressed,proto3" json:"regressed,omitempty"` // the latest clients that failed on a page that had worked for them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -364,6 +381,13 @@ func (x *OutcomeLog) GetUsualRate() float32 {
 		return x.UsualRate
 	}
 	return 0
+}
+
+func (x *OutcomeLog) GetRegressed() []uint32 {
+	if x != nil {
+		return x.Regressed
+	}
+	return nil
 }
 
 type LatestFailure struct {
@@ -785,7 +809,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x17state/v1/outcomes.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"W\n" +
 	"\bOutcomes\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\fR\x05usual\x125\n" +
-	"\breleases\x18\x02 \x03(\v2\x19.state.v1.ReleaseOutcomesR\breleases\"\xe5\x03\n" +
+	"\breleases\x18\x02 \x03(\v2\x19.state.v1.ReleaseOutcomesR\breleases\"\x99\x04\n" +
 	"\x0fReleaseOutcomes\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x18\n" +
@@ -803,7 +827,9 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\tnewcomers\x18\f \x03(\aR\tnewcomers\x12\x1f\n" +
 	"\vold_clients\x18\r \x03(\aR\n" +
 	"oldClients\x12,\n" +
-	"\x12calls_without_unit\x18\x0e \x01(\rR\x10callsWithoutUnit\"\x85\x03\n" +
+	"\x12calls_without_unit\x18\x0e \x01(\rR\x10callsWithoutUnit\x12\x1a\n" +
+	"\brestored\x18\x0f \x01(\bR\brestored\x12\x16\n" +
+	"\x06before\x18\x10 \x01(\fR\x06before\"\xa3\x03\n" +
 	"\n" +
 	"OutcomeLog\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
@@ -820,7 +846,8 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\bshape_id\x18\v \x01(\aR\ashapeId\x12,\n" +
 	"\x06shapes\x18\f \x03(\v2\x14.dona.v1.ShapeChangeR\x06shapes\x12\x1d\n" +
 	"\n" +
-	"usual_rate\x18\r \x01(\x02R\tusualRate\"\xbe\x01\n" +
+	"usual_rate\x18\r \x01(\x02R\tusualRate\x12\x1c\n" +
+	"\tregressed\x18\x0e \x03(\aR\tregressed\"\xbe\x01\n" +
 	"\rLatestFailure\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x121\n" +

@@ -1232,8 +1232,9 @@ type Observation struct {
 	Route         uint32                 `protobuf:"fixed32,3,opt,name=route,proto3" json:"route,omitempty"`    // a hash; 0 = unknown
 	Symptom       uint32                 `protobuf:"varint,4,opt,name=symptom,proto3" json:"symptom,omitempty"` // its index in Histogram.symptoms
 	LatencyMs     uint32                 `protobuf:"varint,5,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
-	Compared      bool                   `protobuf:"varint,6,opt,name=compared,proto3" json:"compared,omitempty"` // the canary had a share of the traffic
-	Accepted      bool                   `protobuf:"varint,7,opt,name=accepted,proto3" json:"accepted,omitempty"` // its symptom, or else slowness, was an accepted difference when it was reported
+	Compared      bool                   `protobuf:"varint,6,opt,name=compared,proto3" json:"compared,omitempty"`                          // the canary had a share of the traffic
+	Accepted      bool                   `protobuf:"varint,7,opt,name=accepted,proto3" json:"accepted,omitempty"`                          // its symptom, or else slowness, was an accepted difference when it was reported
+	ShowsAccess   bool                   `protobuf:"varint,8,opt,name=shows_access,json=showsAccess,proto3" json:"shows_access,omitempty"` // it is not for a static file or a login page, and no ordinary redirect
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1313,6 +1314,13 @@ func (x *Observation) GetCompared() bool {
 func (x *Observation) GetAccepted() bool {
 	if x != nil {
 		return x.Accepted
+	}
+	return false
+}
+
+func (x *Observation) GetShowsAccess() bool {
+	if x != nil {
+		return x.ShowsAccess
 	}
 	return false
 }
@@ -2498,7 +2506,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\abuckets\x18\x01 \x03(\v2\x10.state.v1.BucketR\abuckets\x12-\n" +
 	"\aearlier\x18\x02 \x01(\v2\x13.state.v1.HistogramR\aearlier\x129\n" +
 	"\fobservations\x18\x03 \x03(\v2\x15.state.v1.ObservationR\fobservations\x12%\n" +
-	"\x0eworking_routes\x18\x04 \x03(\aR\rworkingRoutes\"\xc4\x01\n" +
+	"\x0eworking_routes\x18\x04 \x03(\aR\rworkingRoutes\"\xe7\x01\n" +
 	"\vObservation\x12\x16\n" +
 	"\x06second\x18\x01 \x01(\x03R\x06second\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\aR\x06client\x12\x14\n" +
@@ -2507,7 +2515,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
 	"latency_ms\x18\x05 \x01(\rR\tlatencyMs\x12\x1a\n" +
 	"\bcompared\x18\x06 \x01(\bR\bcompared\x12\x1a\n" +
-	"\baccepted\x18\a \x01(\bR\baccepted\"K\n" +
+	"\baccepted\x18\a \x01(\bR\baccepted\x12!\n" +
+	"\fshows_access\x18\b \x01(\bR\vshowsAccess\"K\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x06second\x18\x01 \x01(\x03R\x06second\x12)\n" +
 	"\x05calls\x18\x02 \x01(\v2\x13.state.v1.HistogramR\x05calls\"\xab\x01\n" +
