@@ -6,6 +6,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // recordClient notes that a variant has served the attempt's client. always means that this caller
@@ -60,6 +61,19 @@ func (h *hop) standing(req *http.Request, variant string) donav1.ClientStanding 
 		return donav1.ClientStanding_CLIENT_STANDING_NEW
 	}
 	return donav1.ClientStanding_CLIENT_STANDING_UNKNOWN
+}
+
+// isFromOwnPage reports whether a request is known not to come from a form or script of another variant.
+func (h *hop) isFromOwnPage(req *http.Request, variant string) bool {
+	v, kind := h.visit, reqkind.Of(req)
+	switch {
+	case kind.Page && reqkind.IsRead(req):
+		return true
+	case v != nil && len(v.Tags) > 0:
+		return v.Tags[0] == v.Tag(variant)
+	default:
+		return !kind.Page && !kind.FromPage
+	}
 }
 
 // wasServedBy verifies the cookie's tag for a variant. v may be nil.

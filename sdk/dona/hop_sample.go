@@ -143,6 +143,7 @@ func (h *hop) anonymous() bool {
 func (a *attempt) describeClient(s *report.Sample) {
 	h := a.hop
 	s.Standing, s.Credentials = h.standing(a.req, a.pick.Endpoint.Variant), hasCredentials(a.req)
+	s.OwnPage = h.isFromOwnPage(a.req, a.pick.Endpoint.Variant)
 	if h.inbound != nil {
 		s.Network = h.networkHash(h.service.current.Load().monitoring.key, a.req)
 	}

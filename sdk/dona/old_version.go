@@ -73,7 +73,7 @@ func referrerOf(req *http.Request) routetest.Page {
 
 // noteForTests remembers a client's failure, or the old version's result in a test.
 func (a *attempt) noteForTests(result flight.Result, sample report.Sample) {
-	if !sample.Selected || result.Class == flight.Unreported {
+	if !sample.Selected || sample.Repetition || result.Class == flight.Unreported {
 		return
 	}
 	h := a.hop

@@ -32,6 +32,7 @@ const (
 	forComparison           // of the canary with stable
 	forTrial                // of a standby; the share is the standby's
 	forTest                 // of the old version, with a client that has just failed; always selected
+	forRepetition           // of a failed read, on the same variant; always selected
 	forMonitoring           // while no variants are being compared
 	forOtherGate            // like forMonitoring, while a gate without samples evaluates the canary
 )
@@ -100,12 +101,20 @@ func (p *Pick) sample(route string) report.Sample {
 }
 
 func (p *Pick) selected() bool {
-	return p.assigned.use == forTest || p.assigned.use != notSampled && p.service.sampler.selects()
+	switch p.assigned.use {
+	case notSampled:
+		return false
+	case forTest, forRepetition:
+		return true
+	default:
+		return p.service.sampler.selects()
+	}
 }
 
 func (a assignment) sample(route string) report.Sample {
 	return report.Sample{
 		Selected: true, Share: a.share, Client: a.client, Visitor: a.visitor,
 		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.use == forTrial, Test: a.use == forTest, Route: route,
+		Repetition: a.use == forRepetition,
 	}
 }

@@ -114,33 +114,82 @@ func (h *hop) failureOf(req *http.Request, resp *http.Response) routetest.Failur
 
 // ask sends a copy of a request to another variant. It returns the visitor's response, and the pair
 // without its route. The pair is nil if there was nothing to compare.
+//
+// A copy is a second attempt, which may succeed on any version. So the variant that failed gets a
+// second attempt too. The two take turns in going first, and the first success is the last attempt.
 func (h *hop) ask(base http.RoundTripper, req *http.Request, resp *http.Response, variant string, replace bool) (_ *http.Response, pair *donav1.RouteOpinions) {
-	pick, found := h.pickVariant(req.Context(), false, func(name string) bool { return name == variant })
+	s := h.service
+	pick, found := h.pickAgain(req, variant, forTest)
 	if !found {
 		return resp, nil
 	}
-	pick.assigned = assignment{visitor: keyedHash(h.service.current.Load().monitoring.key, h.request.Unit), use: forTest}
 	h.purpose, h.copied = purpose.Opinion, true
-	h.service.failures.Note(h.failureOf(req, resp))
+	failure := h.failureOf(req, resp)
+	s.failures.Note(failure)
+	repeats := s.ingress.Load().watch != nil // older hosts have no use for it
+	if repeats && s.failures.RepeatsFirst(failure.Page.Route) {
+		if better, worked := h.repeat(base, req, resp, replace); worked {
+			pick.Cancel()
+			return better, nil
+		}
+		repeats = false
+	}
 	query := max(classify.Query(req.URL.RawQuery), classify.NoQuery)
 	other, err := h.sendCopy(base, req, pick)
 	switch {
 	case req.Context().Err() != nil: // the visitor has left
+		repeats = false
 	case err != nil, classify.Status(other.StatusCode) == classify.Failure:
 		pair = &donav1.RouteOpinions{Query: query, Agreed: 1, StableFailed: 1}
 	case !succeeded(other):
 		pair = &donav1.RouteOpinions{Query: query, Agreed: 1}
+		repeats = repeats && classify.Status(other.StatusCode) != classify.Redirect // both versions mean it
 	default:
 		pair = &donav1.RouteOpinions{Query: query, Differed: 1, Code: strconv.Itoa(resp.StatusCode)}
-		if replace {
-			resp, other = other, resp
-			h.endpoint = pick.Endpoint
-		}
+		return h.keepOne(resp, other, pick.Endpoint, replace), pair
 	}
 	if other != nil {
 		closeBody(other.Body)
 	}
+	if repeats {
+		resp, _ = h.repeat(base, req, resp, replace)
+	}
 	return resp, pair
+}
+
+// repeat sends a failed request to the same variant again. It returns the visitor's response.
+func (h *hop) repeat(base http.RoundTripper, req *http.Request, resp *http.Response, replace bool) (_ *http.Response, worked bool) {
+	pick, found := h.pickAgain(req, h.endpoint.Variant, forRepetition)
+	if !found {
+		return resp, false
+	}
+	other, err := h.sendCopy(base, req, pick)
+	if err != nil {
+		return resp, false
+	}
+	if !succeeded(other) {
+		closeBody(other.Body)
+		return resp, false
+	}
+	return h.keepOne(resp, other, pick.Endpoint, replace), true
+}
+
+// pickAgain picks an endpoint of a variant for a further attempt at a read.
+func (h *hop) pickAgain(req *http.Request, variant string, use sampleUse) (pick Pick, found bool) {
+	pick, found = h.pickVariant(req.Context(), false, func(name string) bool { return name == variant })
+	pick.assigned = assignment{visitor: keyedHash(h.service.current.Load().monitoring.key, h.request.Unit), use: use}
+	return pick, found
+}
+
+// keepOne returns the response that the visitor gets, and closes the other.
+func (h *hop) keepOne(failed, better *http.Response, from Endpoint, replace bool) *http.Response {
+	if !replace {
+		closeBody(better.Body)
+		return failed
+	}
+	h.endpoint = from
+	closeBody(failed.Body)
+	return better
 }
 
 // sendCopy makes one attempt while the canary's response is still open, so it has its own context.

@@ -54,6 +54,7 @@ type Failures struct {
 	latest []Failure // oldest first
 	onOld  map[testKey]oldFailures
 	logged []uint32
+	turns  uint64 // a bit for each route, by its hash
 }
 
 type testKey struct {
@@ -86,6 +87,16 @@ func (f *Failures) Note(outcome Failure) {
 	if outcome.Symptom != classify.None || outcome.Shape != "" {
 		f.latest = append(f.latest[max(0, len(f.latest)+1-maxFailures):], outcome)
 	}
+}
+
+// RepeatsFirst is true for every other failed read of a route, which is then repeated on its own
+// version before the old one gets a copy.
+func (f *Failures) RepeatsFirst(route string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	bit := uint64(1) << (classify.Hash(route) % 64)
+	f.turns ^= bit
+	return f.turns&bit == 0
 }
 
 // NoteResult records how the old version did in a test.
