@@ -18,6 +18,7 @@ func historyOf(l *log, s classify.Symptom, promoted bool) history {
 	// refusing a client whose past is unknown proves nothing.
 	mayBeFix := func(e entry) bool { return promoted && isRefusal(s) && e.failedWith(s) }
 	h := history{s, l.entries()}.where(func(e entry) bool { return !mayBeFix(e) || !e.is(newcomer) })
+	h.markRetries()
 	for i, e := range h.entries {
 		if mayBeFix(e) && !e.is(returning) {
 			h.entries[i].flags |= inconclusive

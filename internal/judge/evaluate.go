@@ -41,58 +41,105 @@ func (r *Record) Evaluate(q Question) (findings []Finding) {
 	return slices.DeleteFunc(findings, func(f Finding) bool { return f.Level == 0 })
 }
 
+// An examination has what is known about a scope and symptom, apart from its log.
+type examination struct {
+	blank       Finding
+	scale       scale
+	workedOnOld bool
+	since       int64 // see Question.SameClientsSince
+}
+
 func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Finding {
-	f, at, s := newFinding(l, latest), l.scope(), classify.ParseSymptom(latest.Symptom)
-	scale := r.scaleOf(at, s)
-	workedOnOld, workedOnNew := r.usual.of(at).didBetter(s), r.own.of(at).served() > 0
+	at, s := l.scope(), classify.ParseSymptom(latest.Symptom)
+	x := examination{blank: newFinding(l, latest), scale: r.scaleOf(at, s), workedOnOld: r.usual.of(at).didBetter(s), since: q.SameClientsSince.Unix()}
+	x.blank.NeverWorked = r.own.of(at).served() == 0
 	ignored := slices.Contains(q.Ignored, latest.Symptom)
 	if at.shape != 0 {
-		scale = l.shapeScale()
-		workedOnOld, workedOnNew = true, false // or the caller would have refuted it
+		x.scale = l.shapeScale()
+		x.workedOnOld, x.blank.NeverWorked = true, true // or the caller would have refuted it
 		ignored = false
 	}
-	if scale.usual > maxUsualRate || ignored {
-		return f
+	if x.scale.usual > maxUsualRate || ignored {
+		return x.blank
 	}
 	h := historyOf(l, s, q.Promoted)
+	f := x.of(h, Proven)
+	if f.Level == Proven || at.shape != 0 {
+		return f
+	}
+	highest := Proven
+	if isRefusal(s) { // a few users may have lost their access on purpose
+		highest = Suspected
+	}
+	theirs, everyones := h.lockedOut(r.usual.of(at).rate(s), l.Regressed)
+	if lockout := x.of(theirs, highest); lockout.Level > max(f.Level, Unsettled) {
+		n := everyones.counts()
+		lockout.Failed, lockout.Worked, lockout.byPage = n.Failed, n.Worked, everyones.failuresByPage()
+		return lockout
+	}
+	return f
+}
+
+// of evaluates a history, up to a level.
+func (x examination) of(h history, highest Level) Finding {
+	f, s, scale := x.blank, h.symptom, x.scale
 	run := h.latestRun(scale)
 	if run.peak == 0 {
 		return f
 	}
-	current := h.from(run.start).controlled()
+	all := h.from(run.start)
+	current := all.controlled()
 	f.Counts, f.Clients = current.counts(), len(current.failuresByClient())
 	f.byPage = current.failuresByPage()
-	f.NeverWorked, f.OlderCallers = !workedOnNew, current.anyFailure(olderCaller)
-	f.overdue = h.from(run.start).overdue(f.NeverWorked)
+	f.OlderCallers = current.anyFailure(olderCaller)
+	f.OnlyOlderCallers = !slices.ContainsFunc(current.entries, func(e entry) bool { return e.failedWith(s) && !e.is(olderCaller) })
+	f.overdue, f.usedOnOldUntil = all.overdue(), all.usedOnOldUntil()
 
-	witnesses := h.witnesses(current.worstClient(), q.SameClientsSince.Unix()).controlled()
+	witnesses := h.witnesses(current.worstClient(), x.since).controlled()
 	theirRun := witnesses.latestRun(scale)
 	several := theirRun.peak > scale.failure() // which takes two failures
 	if !several && isRefusal(s) {
 		scale.limit += cautionScore
 	}
 	switch {
-	case !workedOnOld && (!several || !current.mayBreakNewPage()):
+	case !x.workedOnOld && (!several || !current.mayBreakNewPage()):
 	case !several && current.isClientsOwnFault():
 	case run.peak < scale.limit:
 		f.Level = Unsettled
-	case !several, !workedOnOld && s != classify.Failure:
+	case !several, !x.workedOnOld && s != classify.Failure:
 		f.Level = Suspected
 	default:
-		f.Level = Corroborated
+		f.Level = min(Corroborated, highest)
 	}
 	// An old version without load is faster, so its responses cannot prove that a page is slow.
 	if f.Level != Corroborated || s == classify.Slow {
 		return f
 	}
-	oldFailed := witnesses.from(theirRun.start).oldFailsToo()
+	testified := witnesses.from(theirRun.start)
+	f.compareWithOld(all, current, testified)
+	oldFailed := testified.oldFailsToo()
 	f.testFrom = time.Unix(oldFailed, 0).Add(testPeriod)
-	f.TestUntil = f.Latest.Truncate(testPeriod).Add(2 * testPeriod)
+	mayRepeat := f.HasReads() && current.awaitsRepetitions()
+	if f.retriesFail || mayRepeat || f.OnlyOlderCallers {
+		f.TestUntil = f.Latest.Truncate(testPeriod).Add(2 * testPeriod)
+	}
 	immediate := f.NeverWorked && (s != classify.Failure || isApplicationError(f.Code))
 	if oldFailed == 0 && witnesses.proves(theirRun.start, immediate) {
 		f.Level = Proven
 	}
 	return f
+}
+
+// compareWithOld notes what is known about the old version, short of a proof.
+func (f *Finding) compareWithOld(all, controlled, witnesses history) {
+	f.retriesFail = retriesFail(controlled, witnesses)
+	f.witnessFailed = witnesses.latestFailure()
+	if !retriesDiffer(controlled, controlled) {
+		controlled = controlled.withoutRepairs()
+	}
+	alike, overall := controlled.counts(), all.counts()
+	f.failsOnOld = overall.OldFailed > 1 && !overall.oldIsMuchBetter()
+	f.worksOnOld = alike.OldWorked >= regularUses && alike.oldIsMuchBetter() && !f.failsOnOld
 }
 
 // mayBreakNewPage reports whether the failures matter on a page that is not known to have worked:

@@ -37,8 +37,10 @@ type Finding struct {
 	Clients      int
 	NeverWorked  bool // on the new version
 	OlderCallers bool // callers up to 0.6.0 have reported some of the failures
-	Redundant    bool // another finding describes the same failures
-	TestUntil    time.Time
+	// OnlyOlderCallers means that they have reported all.
+	OnlyOlderCallers bool
+	Redundant        bool // another finding describes the same failures
+	TestUntil        time.Time
 
 	at        scope
 	operation string
@@ -46,6 +48,11 @@ type Finding struct {
 	testFrom  time.Time
 	byPage    map[uint32]int // the failures
 	overdue   time.Time      // until then, another one is expected
+
+	usedOnOldUntil time.Time // the scope counts as in regular use there
+	witnessFailed  time.Time // the latest failure of a client other than the one that failed most
+
+	retriesFail, worksOnOld, failsOnOld bool
 }
 
 func newFinding(l *log, latest *statev1.LatestFailure) Finding {

@@ -31,10 +31,10 @@ func (r *Record) forgetEndedOutage(service *log) {
 }
 
 func (r *Record) forgetOutage(s classify.Symptom, since uint32) {
-	during := func(e entry) bool { return e.failedWith(s) && e.second >= since }
+	during := func(e entry) bool { return !e.is(onOld) && e.symptom == s && e.second >= since }
 	recovered := map[uint32]bool{}
 	for _, l := range r.logs {
-		onNew := history{s, l.entries()}.where(func(e entry) bool { return !e.is(onOld) })
+		onNew := history{s, l.entries()}.where(entry.onNew)
 		wasAffected := l.Route != 0 && len(onNew.where(during).entries) > 1
 		if wasAffected && onNew.entries[len(onNew.entries)-1].worked(s) {
 			recovered[l.Route] = true

@@ -41,8 +41,8 @@ func TestNoSuccessIsPermanent(t *testing.T) {
 		costs = append(costs, failures)
 	}
 	slices.Sort(costs)
-	if costs[seeds/2] > 15 {
-		t.Errorf("want a median of at most 15 failures, got %v", costs)
+	if costs[seeds/2] > 20 {
+		t.Errorf("want a median of at most 20 failures, with the retries, got %v", costs)
 	}
 }
 
@@ -164,8 +164,8 @@ func TestLateReportsProveNothing(t *testing.T) {
 
 func TestATestEndsByItself(t *testing.T) {
 	s := newSite(1)
-	for client := range uint32(6) {
-		s.send(onNew, client, save, 500)
+	for attempt := range uint32(12) {
+		s.send(onNew, attempt/2, save, 500)
 	}
 	if f := s.worst(); f.Test(s.now, true) == nil || f.Test(s.now.Add(2*testPeriod), true) != nil {
 		t.Errorf("want a test for at most %s, got one until %s", 2*testPeriod, f.TestUntil)

@@ -20,6 +20,10 @@ const (
 	clientPerSecond = 2
 	maxAdmitted     = 48 // several seconds, because callers report at different times
 
+	// followUps is a class of admissions, beside those that an entry's flags give.
+	followUps          = math.MaxUint8
+	followUpsPerSecond = 1
+
 	// closingSuccesses in a row close a log.
 	closingSuccesses = 60
 )
@@ -33,26 +37,48 @@ type entry struct {
 	count   uint8
 	symptom classify.Symptom
 	flags   uint8
+	retry   bool // not stored; see markRetries
 }
 
 // The flags of an entry.
 const (
 	onOld        = 1 << iota
-	fromTest     // the client was sent to the old version because it had failed
+	fromTest     // a further attempt after a failure: on the old version, or a repetition on the new one
 	returning    // the client used the site before the release
 	onlyUser     // and no other client did
 	newcomer     // the client is known to be new
 	withoutUnit  // each request of such a caller is a client of its own
 	inconclusive // a healthy version can fail like this where the old one works
 	olderCaller  // the caller runs no tests
+
+	// copied marks the copy of a read on the old version. The byte has no free bit, and a caller that
+	// runs no tests reports no copies.
+	copied = onOld | fromTest | olderCaller
 )
 
 func (e entry) is(flag uint8) bool { return e.flags&flag != 0 }
 
-// failed reports whether the entry has any symptom on the new version.
-func (e entry) failed() bool { return !e.is(onOld) && e.symptom != classify.None }
+// onNew reports whether the entry is a client's own request to the new version.
+func (e entry) onNew() bool { return !e.is(onOld | fromTest) }
 
-func (e entry) failedWith(s classify.Symptom) bool { return !e.is(onOld) && e.symptom == s }
+func (e entry) isRepetition() bool { return e.flags&(onOld|fromTest) == fromTest }
+func (e entry) isCopy() bool       { return e.flags&copied == copied }
+
+// failed reports whether the entry has any symptom on the new version.
+func (e entry) failed() bool { return e.onNew() && e.symptom != classify.None }
+
+func (e entry) failedWith(s classify.Symptom) bool { return e.onNew() && e.symptom == s }
+
+// A use is a client's requests for one page.
+type use struct{ client, page uint32 }
+
+// use makes one client of all callers without a unit, because any of their requests may be a retry.
+func (e entry) use() use {
+	if e.is(withoutUnit) {
+		return use{math.MaxUint32, e.page}
+	}
+	return use{e.person, e.page}
+}
 
 // worked reports whether the entry is evidence against a symptom. Another error is no evidence.
 func (e entry) worked(s classify.Symptom) bool { return e.symptom >= classify.Slow && e.symptom != s }
@@ -74,7 +100,7 @@ func (l *log) entries() []entry {
 	l.decoded = make([]entry, 0, len(l.Entries)/entryLen+1)
 	for b := l.Entries; len(b) >= entryLen; b = b[entryLen:] {
 		symptom := min(classify.Symptom(b[17]), classify.None)
-		l.decoded = append(l.decoded, entry{word(b), word(b[4:]), word(b[8:]), word(b[12:]), b[16], symptom, b[18]})
+		l.decoded = append(l.decoded, entry{word(b), word(b[4:]), word(b[8:]), word(b[12:]), b[16], symptom, b[18], false})
 	}
 	return l.decoded
 }
@@ -94,14 +120,31 @@ func (l *log) encode() *statev1.OutcomeLog {
 }
 
 // admits applies the limits of the Unix second in which an outcome ended. The new version, the old
-// one and tests are limited separately.
+// one and tests are limited separately. Beyond that, the log of a busy route follows the clients that have
+// failed, to show whether their retries work and whether they keep failing.
 func (l *log) admits(e entry, second int64) bool {
-	kind := uint64(uint16(second))<<8 | uint64(e.flags&(onOld|fromTest))
-	key := kind<<32 | uint64(e.person)
-	free, freeForClient := newPerSecond, clientPerSecond
+	limit := newPerSecond
 	if e.is(onOld) {
-		free = oldPerSecond
+		limit = oldPerSecond
 	}
+	if l.admitsAs(e.flags&(onOld|fromTest), limit, e, second) {
+		return true
+	}
+	_, clientFailed := precedingFailures(l.entries(), e)
+	switch {
+	case !clientFailed, !e.onNew(), e.is(withoutUnit):
+		return false
+	case e.failed():
+		return e.is(returning) && l.admitsAs(followUps, followUpsPerSecond, e, second)
+	default: // at most once for each failure
+		return true
+	}
+}
+
+func (l *log) admitsAs(class uint8, free int, e entry, second int64) bool {
+	kind := uint64(uint16(second))<<8 | uint64(class)
+	key := kind<<32 | uint64(e.person)
+	freeForClient := clientPerSecond
 	for _, other := range l.Admitted {
 		if other>>32 == kind {
 			free--
@@ -146,11 +189,11 @@ func (l *log) add(e entry) {
 // client's latest request for it there has.
 func precedingFailures(earlier []entry, e entry) (pageFailed, clientFailed bool) {
 	for _, other := range earlier {
-		if other.page != e.page || other.is(onOld) {
+		if other.page != e.page || !other.onNew() {
 			continue
 		}
 		pageFailed = pageFailed || other.failed()
-		if other.person == e.person {
+		if other.use() == e.use() {
 			clientFailed = other.failed()
 		}
 	}
@@ -193,9 +236,9 @@ func (l *log) settled() bool {
 	successes := 0
 	for _, e := range slices.Backward(l.entries()) {
 		if e.failed() {
-			return successes >= closingSuccesses
+			return successes >= closingSuccesses && len(l.unresolved()) == 0
 		}
-		if !e.is(onOld) {
+		if e.onNew() {
 			successes += int(e.count)
 		}
 	}

@@ -8,11 +8,12 @@
 //   - A suspicion compares the new version with the old one's past. It causes a warning, and a test
 //     if several clients are affected. See suspicion.go.
 //   - A proof compares it with the old version's responses to the same clients, at the same time.
-//     Only a proof causes a rollback. See proof.go.
+//     Only a proof causes a rollback. See proof.go, and retries.go for which attempts are comparable.
+//
+// Both stages are applied to all clients together, and again to those that keep failing. See lockout.go.
 package judge
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -65,10 +66,7 @@ func (o Outcome) rejectsScanner() bool {
 	return public && isRefusal(o.Symptom)
 }
 
-// person identifies the client by its unit, or else by its address. It is 0 if neither is known.
-func (o Outcome) person() uint32 {
-	return cmp.Or(o.Sample.GetSource(), o.Sample.GetVisitor(), o.Sample.GetClient())
-}
+func (o Outcome) person() uint32 { return classify.Client(o.Sample) }
 
 // isRefusal reports whether a healthy version may respond with a symptom to a user's mistake, or on purpose.
 func isRefusal(s classify.Symptom) bool {

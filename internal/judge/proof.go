@@ -31,7 +31,6 @@ const (
 // controlled leaves out the old version's outcomes that are no control for the failures. Another
 // user's success says nothing about a deleted record or a wrong password.
 func (h history) controlled() history {
-	type use struct{ client, page uint32 }
 	anyClient := len(h.failuresByClient()) >= crowd && (!isRefusal(h.symptom) || h.anyFailure(withoutUnit))
 	failed := map[use]bool{}
 	return h.where(func(e entry) bool {
@@ -85,7 +84,9 @@ func (c *Counts) add(h history, e entry) {
 
 func (h history) counts() (c Counts) {
 	for _, e := range h.entries {
-		c.add(h, e)
+		if !e.isRepetition() {
+			c.add(h, e)
+		}
 	}
 	return c
 }
@@ -110,7 +111,8 @@ func (h history) experiment() (x experiment) {
 			tried[e.page] = true
 			oldWorked = e.worked(h.symptom)
 		}
-		if len(tried) == 0 || e.failed() && !tried[e.page] {
+		untried := len(tried) == 0 || e.failed() && !tried[e.page]
+		if untried || e.isRepetition() {
 			continue
 		}
 		all.add(h, e)
@@ -138,7 +140,11 @@ func (h history) proves(runStart int, immediate bool) bool {
 	}
 	limit := maxChance / math.Pow(penalty, float64(min(oldFailures, maxPenalties)))
 	for _, start := range slices.Compact([]int{0, recovered, runStart}) {
-		x := h.from(start).experiment()
+		period := h.from(start)
+		if !retriesDiffer(h.from(runStart), period) {
+			period = period.withoutRepairs()
+		}
+		x := period.experiment()
 		urgent := immediate || x.Failed >= urgentFailures && x.seconds >= urgentSeconds
 		lasted := x.seconds >= lastingSeconds || urgent && oldFailures == 0
 		repeated := lasted && x.alternations >= minAlternations

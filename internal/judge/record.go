@@ -100,18 +100,22 @@ type Note struct {
 
 // Add records an outcome.
 func (r *Record) Add(o Outcome) (note Note) {
-	if o.meaningless(r.usual.of(o.page())) {
+	if o.meaningless(r.usual.of(o.page())) || o.Old && o.Sample.GetRepetition() {
 		return note
 	}
 	if !o.Old && r.stored.FirstUnix == 0 {
 		r.stored.FirstUnix = o.Received.Unix()
 	}
-	r.addShapes(o)
+	if !o.Sample.GetRepetition() {
+		r.addShapes(o)
+	}
 	note.Moved = r.excusesRedirect(o)
 	note.Vacated = note.Moved && !o.Old && !r.own.serves(o.page().wholeRoute())
 	reported, page := o.Symptom, o.page()
 	o.Symptom = symptomOf(o, r.usual.of(page))
-	r.count(o)
+	if !o.Sample.GetRepetition() {
+		r.count(o)
+	}
 	accepted := classify.CoversSample(r.stored.Accepted, min(reported, classify.Slow), o.Sample)
 	warmingUp := o.Symptom == classify.Slow && r.isCold(o)
 	usual := r.usual.of(page).usually(o)
@@ -176,18 +180,31 @@ func (r *Record) entryOf(o Outcome) entry {
 	}
 	notReady := o.Symptom == classify.Failure && r.isCold(o) && !isApplicationError(o.Code)
 	set(onOld, o.Old)
-	set(fromTest, o.Old && o.Sample.GetTest())
-	mayBeOldTab := o.Sample.GetUncounted() && o.Code != classify.Abandoned
+	set(fromTest, o.Old && o.Sample.GetTest() || o.Sample.GetRepetition())
+	uncounted := o.Sample.GetUncounted() && o.Code != classify.Abandoned
+	mayBeOldTab := uncounted && e.onNew() || r.mayLackFeature(o)
 	set(inconclusive, !o.Old && (notReady || mayBeOldTab))
 	set(olderCaller, o.Sample.GetStanding() == donav1.ClientStanding_CLIENT_STANDING_UNSPECIFIED)
 	if e.person == 0 {
 		r.stored.CallsWithoutUnit++
 		e.person = max(1, r.stored.CallsWithoutUnit)
 		e.flags |= withoutUnit
-		return e
+	} else {
+		e.flags |= r.standingOf(o, e)
 	}
-	e.flags |= r.standingOf(o, e)
+	set(copied, o.Old && o.Sample.GetTest() && uncounted)
 	return e
+}
+
+// mayLackFeature reports whether a restored version refuses something that only the rejected one offered:
+// a request from one of its open pages, or for a page that the restored version has never served.
+func (r *Record) mayLackFeature(o Outcome) bool {
+	if !r.stored.Restored || !isRefusal(o.Symptom) {
+		return false
+	}
+	before := table(r.stored.Before).of(o.page())
+	hasServed := before.served() > 0 || r.own.of(o.page()).served() > 0
+	return !o.Sample.GetOwnPage() || !hasServed
 }
 
 // standingOf returns the flags that describe an outcome's client.
@@ -251,11 +268,12 @@ func (r *Record) addToLog(s scope, o Outcome, e entry) {
 	}
 	l.noteUser(o, e.person, required)
 	l.add(e)
-	if s == (scope{}) && !o.Old && !e.failed() {
+	if s == (scope{}) && e.onNew() && !e.failed() {
 		r.forgetEndedOutage(l)
 	}
 	if e.failed() {
 		l.noteFailure(o)
+		l.noteRegression(o, e.person)
 	} else if l.settled() {
 		r.closeLog(l)
 	}
@@ -282,7 +300,7 @@ func (r *Record) importance(l *log) int64 {
 	for _, e := range l.entries() {
 		if e.failed() {
 			failures++
-		} else if !e.is(onOld) {
+		} else if e.onNew() {
 			failures = 0
 		}
 	}

@@ -34,7 +34,9 @@ func TestMishapsAndFaults(t *testing.T) {
 		"one user keeps failing":    {30, "a:new:500 b:old:200", Suspected},
 		"an old bug":                {30, "a:new:500 a:old:500", 0},
 		"others work on the old":    {20, "a:new:404 b:new:404 c:new:404 d:old:200", Corroborated},
-		"the same users work there": {6, "a:new:404 a:old:200 b:new:404 b:old:200", Proven},
+		"the same users work there": {6, "a:new:404 a:old:200 a:old:200 b:new:404 b:old:200 b:old:200", Proven},
+		"so do only their retries":  {9, "a:new:404 a:old:200 b:new:404 b:old:200", Corroborated},
+		"which fail on the new":     {6, "a:new:404 a:new:404 a:old:200 b:new:404 b:new:404 b:old:200", Proven},
 		"a crowd":                   {2, "a:new:500 z:old:200 b:new:500 z:old:200 c:new:500 z:old:200 d:new:500 z:old:200 e:new:500 f:new:500", Proven},
 	} {
 		s := newSite(1)
@@ -113,6 +115,7 @@ func TestCrawlersDoNotDisplaceAFault(t *testing.T) {
 			crawled.Sample.AnonymousRead = true
 			s.Add(crawled)
 		}
+		s.send(onNew, round%4, save, 404)
 		s.send(onNew, round%4, save, 404)
 		s.send(fromTest, round%4, save, 200)
 	}

@@ -33,7 +33,9 @@ func (r *Record) excusesRedirect(o Outcome) bool {
 		link = links[at]
 		links = slices.Delete(links, at, at+1)
 	}
-	link.Count++
+	if !o.Sample.GetRepetition() {
+		link.Count++
+	}
 	r.stored.Redirects = append(links[max(0, len(links)+1-maxRedirects):], link)
 	if link.To != link.From && r.stillServes(o) {
 		return false

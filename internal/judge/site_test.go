@@ -35,16 +35,21 @@ func newSite(seed uint64) *site {
 	return s
 }
 
-const onNew = 0
+// Besides onOld, fromTest and copied, these say where a request goes.
+const (
+	onNew    = 0
+	repeated = inconclusive // by the proxy, on the new version
+)
 
 // outcome takes one to five seconds.
 func (s *site) outcome(to uint8, client uint32, route string, status int) Outcome {
 	s.now = s.now.Add(time.Duration(1+s.random.IntN(5)) * time.Second)
-	sample := &donav1.CallSample{Route: route, Visitor: 1 + client, Network: 1000 + client, Standing: standingReturning, Test: to == fromTest}
+	sample := &donav1.CallSample{Route: route, Visitor: 1 + client, Network: 1000 + client, Standing: standingReturning, Test: to == fromTest || to == copied}
+	sample.Repetition, sample.Uncounted = to == repeated, to == repeated || to == copied
 	if s.identify != nil {
 		s.identify(sample)
 	}
-	return Outcome{Old: to != onNew, Symptom: classify.Status(status), Code: fmt.Sprint(status), Ended: s.now, Received: s.now, Sample: sample}
+	return Outcome{Old: to != onNew && to != repeated, Symptom: classify.Status(status), Code: fmt.Sprint(status), Ended: s.now, Received: s.now, Sample: sample}
 }
 
 // send stores and reopens the record, as a report does.
@@ -63,17 +68,24 @@ func (s *site) worst() Finding {
 	return Finding{}
 }
 
-// saves has random users save, until a proof. The old version gets a retry of every failure, which is
-// the most that tests and copies can give it. It returns the highest level, and the number of failures.
+// saves has random users save, until a proof. They retry a failure once, which a test moves to the old
+// version. It returns the highest level, and the number of failures.
 func (s *site) saves(n int, users uint32, status func(client uint32, old bool) int) (highest Level, failures int) {
 	for ; n > 0 && highest < Proven; n-- {
 		client := s.random.Uint32N(users)
-		result := status(client, false)
-		s.send(onNew, client, save, result)
-		if result != 200 {
+		for range 2 {
+			result := status(client, false)
+			s.send(onNew, client, save, result)
+			if result == 200 {
+				break
+			}
 			failures++
-			highest = max(highest, s.worst().Level)
-			s.send(fromTest, client, save, status(client, true))
+			f := s.worst()
+			highest = max(highest, f.Level)
+			if f.Test(s.now, s.promoted) != nil {
+				s.send(fromTest, client, save, status(client, true))
+				break
+			}
 		}
 	}
 	return highest, failures

@@ -19,25 +19,51 @@ const (
 	regularTime = 5 * time.Minute
 )
 
-// overdue returns the time until which another failure is expected. A scope that has never worked on
-// the new version may also lack failures because all of its users are on the old one.
-func (h history) overdue(neverWorked bool) time.Time {
-	var failed, gap, used uint32
+// overdue returns the time until which another failure is expected.
+func (h history) overdue() time.Time {
+	var failed, gap uint32
 	for _, e := range h.entries {
-		switch {
-		case e.failedWith(h.symptom):
+		if e.failedWith(h.symptom) {
 			gap = max(gap, e.second-cmp.Or(failed, e.second))
 			failed = e.second
-		case e.is(onOld):
-			used = e.second
 		}
 	}
-	until := int64(failed) + overdueGaps*int64(gap)
-	ordinary := h.where(func(e entry) bool { return !e.is(fromTest) })
-	if neverWorked && ordinary.counts().OldWorked >= regularUses {
-		until = max(until, int64(used)+int64(regularTime.Seconds()))
+	return time.Unix(int64(failed)+overdueGaps*int64(gap), 0)
+}
+
+func (h history) latestFailure() time.Time {
+	for _, e := range slices.Backward(h.entries) {
+		if e.failedWith(h.symptom) {
+			return time.Unix(int64(e.second), 0)
+		}
 	}
-	return time.Unix(until, 0)
+	return time.Time{}
+}
+
+// usedOnOldUntil is zero unless the scope is in regular use on the old version.
+func (h history) usedOnOldUntil() time.Time {
+	onOld := h.where(func(e entry) bool { return e.is(onOld) })
+	ordinary := onOld.where(func(e entry) bool { return !e.is(fromTest) })
+	if ordinary.counts().OldWorked < regularUses {
+		return time.Time{}
+	}
+	return time.Unix(int64(onOld.entries[len(onOld.entries)-1].second), 0).Add(regularTime)
+}
+
+// suspectedRoute describes a finding for the compare gate.
+func (f Finding) suspectedRoute(canary, stable string, now time.Time) *donav1.SuspectedRoute {
+	recent, expected := now.Sub(f.Latest) < recentTime, now.Before(f.overdue)
+	// A scope that has never worked may also lack failures because all of its users are on the old version.
+	untried := f.NeverWorked && now.Before(f.usedOnOldUntil)
+	continues := recent || expected && now.Sub(f.Latest) < lockoutSeconds*time.Second
+	corroborated := f.Level >= Corroborated && !now.Before(f.testFrom) && !f.failsOnOld
+	testable := f.retriesFail && !f.OnlyOlderCallers && now.Sub(f.witnessFailed) < recentTime
+	return &donav1.SuspectedRoute{
+		Route: f.Name, Symptom: f.symptomName(), Shapes: f.Shapes, Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
+		Corroborated: corroborated, Proven: f.Level == Proven, Recent: recent, OlderCallers: f.OlderCallers,
+		Recurring: f.OldFailed <= f.OldWorked && (expected || untried),
+		Testable:  corroborated && testable, WorksOnStable: corroborated && continues && f.worksOnOld,
+	}
 }
 
 // Summarize adds the routes that are suspected, have only failed or are untested to a rollout's comparison.
@@ -47,14 +73,10 @@ func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time
 		if f.Level < Suspected && !onlyFailed || f.Redundant {
 			continue
 		}
-		c.SuspectedRoutes = append(c.SuspectedRoutes, &donav1.SuspectedRoute{
-			Route: f.Name, Symptom: f.symptomName(), Shapes: f.Shapes, Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
-			Corroborated: f.Level >= Corroborated && !now.Before(f.testFrom), Proven: f.Level == Proven,
-			Recent: now.Sub(f.Latest) < recentTime, OlderCallers: f.OlderCallers,
-			Recurring: f.OldFailed <= f.OldWorked && now.Before(f.overdue),
-		})
+		c.SuspectedRoutes = append(c.SuspectedRoutes, f.suspectedRoute(canary, stable, now))
 	}
 	for _, l := range r.logs {
+		l.nameIn(c)
 		for _, latest := range l.Latest {
 			if f := r.onlyFailed(l, latest); f != nil && !slices.Contains(c.Accepted, f.Symptom) {
 				c.FailedRoutes = append(c.FailedRoutes, f)
@@ -63,6 +85,16 @@ func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time
 	}
 	c.FailedRoutes = c.FailedRoutes[:min(len(c.FailedRoutes), 2*maxLogs)]
 	c.UntestedRoutes = r.untestedRoutes()
+}
+
+// nameIn replaces the hash of a route in a comparison, if the log may store its name. A rollback for a
+// rate then names the route as its warning did.
+func (l *log) nameIn(c *donav1.Comparison) {
+	for _, route := range c.Routes {
+		if l.Public && route.Route == classify.PrivateRoute(classify.Method(l.Name), l.Route) {
+			route.Route = l.Name
+		}
+	}
 }
 
 // untestedRoutes counts the routes that have worked on the old version, and had no request on the new one.
@@ -107,6 +139,9 @@ func (h history) countClients(route *donav1.FailedRoute) {
 	const maxClients, failuresPerSuccess = 8, 3
 	byClient, knewOld := map[uint32]Counts{}, map[uint32]bool{}
 	for _, e := range h.entries {
+		if e.isRepetition() {
+			continue
+		}
 		n := byClient[e.person]
 		n.add(h, e)
 		byClient[e.person] = n

@@ -79,7 +79,7 @@ func (h history) latestRun(s scale) (r run) {
 	retrying, successes := map[uint32]retries{}, 0
 	for i, e := range h.entries {
 		switch {
-		case e.is(onOld):
+		case !e.onNew():
 		case e.worked(h.symptom):
 			delete(retrying, e.person)
 			successes += int(e.count)
@@ -117,7 +117,7 @@ func (h history) isCorrectedMistake(index int) bool {
 	}
 	refused := h.entries[index]
 	for _, e := range h.entries[index+1:] {
-		if e.person == refused.person && e.page == refused.page && !e.is(onOld) {
+		if e.person == refused.person && e.page == refused.page && e.onNew() {
 			return e.worked(h.symptom)
 		}
 	}

@@ -1,0 +1,91 @@
+package judge
+
+import (
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/classify"
+)
+
+// The successes of many users erase the failures of a few, although those may never succeed, for
+// example because of their role or their data. So such users are also evaluated by themselves.
+
+const (
+	// lockoutSeconds is how long after its latest failure a client still counts as failing.
+	lockoutSeconds = 15 * 60
+	// maxRegressed limits OutcomeLog.regressed.
+	maxRegressed = 32
+)
+
+// A streak is an established client's failures on a page, since its latest success there.
+type streak struct {
+	first, last uint32 // in Unix time
+	failures    int
+}
+
+// lasting reports whether the failures are more than one attempt with its retries.
+func (s streak) lasting() bool { return s.last-s.first >= retrySeconds || s.failures > maxRetries }
+
+// streaks returns those that have not expired.
+func streaks(entries []entry, failed func(entry) bool) map[use]streak {
+	all := map[use]streak{}
+	for _, e := range entries {
+		s, found := all[e.use()]
+		switch {
+		case !e.onNew():
+		case e.symptom >= classify.Slow:
+			delete(all, e.use())
+		case failed(e) && e.is(returning):
+			if !found {
+				s.first = e.second
+			}
+			all[e.use()] = streak{s.first, e.second, s.failures + 1}
+		}
+	}
+	for key, s := range all {
+		if entries[len(entries)-1].second-s.last > lockoutSeconds {
+			delete(all, key)
+		}
+	}
+	return all
+}
+
+// unresolved returns the streaks that keep a log open, however many others succeed.
+func (l *log) unresolved() map[use]streak { return streaks(l.entries(), entry.failed) }
+
+// noteRegression remembers a failing client, unless the proxy knows that the page has worked on the old
+// version only for others.
+func (l *log) noteRegression(o Outcome, client uint32) {
+	onlyForOthers := o.Sample.GetWorksOnStable() && !o.Sample.GetWorkedForClient()
+	if !onlyForOthers && !slices.Contains(l.Regressed, client) {
+		l.Regressed = append(l.Regressed[max(0, len(l.Regressed)+1-maxRegressed):], client)
+	}
+}
+
+// lockedOut returns the outcomes of the clients that keep failing, and all outcomes since the first of
+// those. It leaves out what the old version's usual rate explains, such as a forgotten tab with an
+// expired token.
+func (h history) lockedOut(usualRate float64, regressed []uint32) (theirs, everyones history) {
+	all := streaks(h.entries, func(e entry) bool {
+		mayBeHabit := isRefusal(h.symptom) && usualRate > 0 && !slices.Contains(regressed, e.person)
+		return e.symptom == h.symptom && !mayBeHabit
+	})
+	isTheirs := func(e entry) bool {
+		s := all[e.use()]
+		return s.lasting() && e.second >= s.first
+	}
+	for i, e := range h.entries {
+		if !isTheirs(e) {
+			continue
+		}
+		everyones = h.from(i)
+		// Choosing the clients that fail favors the old version, so all of its failures count.
+		theirs = everyones.where(func(e entry) bool { return isTheirs(e) || h.oldFailed(e) })
+		n := everyones.counts()
+		excess := float64(n.Failed) - usualRate*float64(n.Failed+n.Worked)
+		if 2*excess >= float64(theirs.counts().Failed) {
+			return theirs, everyones
+		}
+		break
+	}
+	return history{}, history{}
+}
