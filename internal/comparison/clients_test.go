@@ -47,7 +47,7 @@ func TestOnlyAFewAddressesMayBeBlocked(t *testing.T) {
 func TestOneStrangerProvesNoRate(t *testing.T) {
 	for standing, want := range map[donav1.ClientStanding]donav1.Verdict{
 		donav1.ClientStanding_CLIENT_STANDING_NEW:       donav1.Verdict_VERDICT_PASS,
-		donav1.ClientStanding_CLIENT_STANDING_RETURNING: donav1.Verdict_VERDICT_BREACH, // such as another service
+		donav1.ClientStanding_CLIENT_STANDING_RETURNING: donav1.Verdict_VERDICT_PASS,
 		donav1.ClientStanding_CLIENT_STANDING_ONLY:      donav1.Verdict_VERDICT_BREACH,
 	} {
 		r := NewRecorder(nil)
@@ -62,6 +62,24 @@ func TestOneStrangerProvesNoRate(t *testing.T) {
 		expectDetail(t, r, want, "^no worse|^GET /search failed")
 		if n := find(r.Summary(start).All.Canary, classify.Failure).GetRequests(); n < 50 {
 			t.Errorf("%s: plugins see only %d failures", standing, n)
+		}
+	}
+}
+
+// Behind a joined Service no request has a unit. Others fail now and then, so package judge marks no repeats.
+func TestOneAddressProvesNoRate(t *testing.T) {
+	for broken, want := range map[uint32]donav1.Verdict{1: donav1.Verdict_VERDICT_PASS, 6: donav1.Verdict_VERDICT_BREACH} {
+		for _, symptom := range []classify.Symptom{classify.Failure, classify.Denied} {
+			r := NewRecorder(nil)
+			for i := range uint32(1400) {
+				one := call(1+i, "POST /notes", classify.None)
+				one.Client, one.Sample = 0, &donav1.CallSample{Source: 1 + i/2%12, Standing: donav1.ClientStanding_CLIENT_STANDING_RETURNING}
+				if one.Canary && one.Sample.Source <= broken || i%101 == 0 {
+					one.Symptom = symptom
+				}
+				r.Add([]Call{one}, start)
+			}
+			expectDetail(t, r, want, "")
 		}
 	}
 }

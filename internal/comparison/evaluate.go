@@ -25,10 +25,12 @@ type Assessment struct {
 
 	// These describe Comparison.suspected_routes.
 	Suspected    bool `json:"suspected,omitempty"`
-	Failing      bool `json:"failing,omitempty"`      // one has failed in the last minute
-	FailsAgain   bool `json:"fails_again,omitempty"`  // or is expected to fail again
-	Corroborated bool `json:"corroborated,omitempty"` // for several clients, and not on stable
-	Untestable   bool `json:"untestable,omitempty"`   // so only a new draw can bring them to stable
+	Failing      bool `json:"failing,omitempty"`       // one has failed in the last minute
+	FailsAgain   bool `json:"fails_again,omitempty"`   // or is expected to fail again
+	Corroborated bool `json:"corroborated,omitempty"`  // for several clients, and not on stable
+	Untestable   bool `json:"untestable,omitempty"`    // so only a new draw can bring them to stable
+	Testable     bool `json:"testable,omitempty"`      // a test can settle one soon
+	ServerErrors bool `json:"server_errors,omitempty"` // a corroborated one has those, for several users
 
 	Requests uint64 `json:"requests,omitempty"` // of both variants
 	Clients  uint64 `json:"clients,omitempty"`
@@ -125,6 +127,8 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Corroborated = a.Corroborated || corroborated
 		noTest := route.GetOlderCallers() || route.GetSymptom() == classify.Slow.String()
 		a.Untestable = a.Untestable || corroborated && noTest
+		a.Testable = a.Testable || route.GetTestable()
+		a.ServerErrors = a.ServerErrors || corroborated && failsForSeveral(route)
 	}
 	if route := decisiveRoute(c, f); route != nil {
 		a.Difference = difference(classify.ParseSymptom(route.GetSymptom()), route.GetRoute())
@@ -136,6 +140,15 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		}
 	}
 	return a, f
+}
+
+func failsForSeveral(route *donav1.SuspectedRoute) bool {
+	return route.GetSymptom() == classify.Failure.String() && route.GetClients() > 1
+}
+
+// FailsOnlyOnCanary reports whether a route keeps giving several users server errors, and works on stable.
+func FailsOnlyOnCanary(route *donav1.SuspectedRoute) bool {
+	return failsForSeveral(route) && route.GetWorksOnStable()
 }
 
 // decisiveRoute returns the most suspected route, unless the rate tests have as much to report.

@@ -52,7 +52,7 @@ type Call struct {
 func (c Call) servedByCanary() bool { return c.Canary != c.Pinned }
 
 // person is the same in every draw, and is the address of a client without a unit. 0 is unknown.
-func (c Call) person() uint32 { return cmp.Or(c.Sample.GetSource(), c.Sample.GetVisitor(), c.Client) }
+func (c Call) person() uint32 { return cmp.Or(classify.Client(c.Sample), c.Client) }
 
 // Recorder accumulates the calls of one rollout in a stored message.
 type Recorder struct{ *statev1.ComparisonState }
@@ -181,8 +181,12 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 		}
 		counts.Periods = append(counts.Periods, &donav1.ComparedPeriod{BasisPoints: call.Share, Cold: !r.Warm, Canary: &donav1.Cohort{}, Stable: &donav1.Cohort{}})
 	}
+	asClient := call
+	if r.repeatsForAddress(t, call) {
+		asClient.Symptom, call.Repeated = classify.None, true
+	}
 	if call.Client != 0 {
-		trackClient(t, maxRows, period, call)
+		trackClient(t, maxRows, period, asClient)
 	}
 	if call.Pinned {
 		return // it is part of its client's history, but no evidence that the variant serves
@@ -194,6 +198,8 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 		cohort.Requests += call.Count
 		if call.Symptom != classify.None {
 			findOrAdd(cohort, call.Symptom).Requests += call.Count
+		}
+		if asClient.Symptom != classify.None {
 			h.symptoms[call.Symptom] = 1
 		}
 		if call.Client == 0 {

@@ -1,27 +1,51 @@
 package comparison
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // The rate tests count a client again in each draw, and in each request if it keeps no cookies. So one
 // or two clients that keep failing can look like a crowd. Their failures are left to package judge.
 
-// isOneOfMany reports whether a call's client must not decide for the others. A caller without a
-// unit, such as another service, may speak for many users, unless it looks like a stranger or a spammer.
+// maxAffectedAddresses limits TrafficState.addresses.
+const maxAffectedAddresses = 16
+
+// isOneOfMany reports whether a call's client must not decide for the others. A service's only
+// caller is compared request by request, because it may speak for many users.
 func (r Recorder) isOneOfMany(call Call) bool {
-	sample := call.Sample
-	hasUnit := sample.GetSource() == 0
-	mayBeSpam := classify.IsWrite(call.Route) && call.Symptom != classify.Failure && !sample.GetCredentials()
-	switch sample.GetStanding() {
+	switch call.Sample.GetStanding() {
 	case donav1.ClientStanding_CLIENT_STANDING_NEW:
 		return true
 	case donav1.ClientStanding_CLIENT_STANDING_RETURNING, donav1.ClientStanding_CLIENT_STANDING_UNKNOWN:
-		return (hasUnit || mayBeSpam) && len(r.ServedClients) > clientsPerExclusion
+		return len(r.ServedClients) > clientsPerExclusion
 	default: // the only user, or a caller that runs no tests
 		return false
 	}
+}
+
+// repeatsForAddress counts the symptom of a request that brought no unit. It reports whether the call's address
+// has had that symptom before, and more often than any other. Such a call is no further affected
+// client, so a difference must hold without the address that failed most.
+func (r Recorder) repeatsForAddress(t *statev1.TrafficState, call Call) bool {
+	source, symptom := call.Sample.GetSource(), uint32(call.Symptom)
+	if source == 0 || call.Symptom == classify.None || !r.isOneOfMany(call) {
+		return false
+	}
+	at := slices.IndexFunc(t.Addresses, func(a *statev1.AddressSymptom) bool { return a.Source == source && a.Symptom == symptom })
+	if at < 0 {
+		t.Addresses = append(t.Addresses[:min(len(t.Addresses), maxAffectedAddresses-1)], &statev1.AddressSymptom{Source: source, Symptom: symptom, Count: 1})
+		return false
+	}
+	own := t.Addresses[at]
+	own.Count++
+	slices.SortStableFunc(t.Addresses, func(a, b *statev1.AddressSymptom) int { return cmp.Compare(b.Count, a.Count) })
+	worst := slices.IndexFunc(t.Addresses, func(a *statev1.AddressSymptom) bool { return a.Symptom == symptom })
+	return t.Addresses[worst] == own
 }
 
 // onlyRepeats reports whether the repeated failures of such clients explain a symptom.
