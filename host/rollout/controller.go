@@ -396,9 +396,9 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	if err := c.o.Service.PutWeights(tx, service, split(d.Next), d.Next.ID); err != nil {
 		return nil, err
 	}
-	if d.Next.fallback != "" && !d.Next.Phase.Live() && d.Event != Replaced {
+	if d.Next.lastResort != "" && !d.Next.Phase.Live() && d.Event != Replaced {
 		next.FallbackVariant = ""
-		if err := c.o.Service.Quarantine(tx, service, d.Next.fallback, d.Next.ID, "deferred rollback completed"); err != nil {
+		if err := c.o.Service.Quarantine(tx, service, d.Next.lastResort, d.Next.ID, "deferred rollback completed"); err != nil {
 			return nil, err
 		}
 	}

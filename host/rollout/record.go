@@ -82,7 +82,7 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		unmeasured: units.Millis(r.GetUnmeasuredMs()), stalled: units.Millis(r.GetStalledMs()), timeUp: units.FromMS(r.GetTimeUpMs()),
 		awaitingApproval: r.GetAwaitingApproval(), approved: r.GetApproved(),
 		controlSplit: r.GetControlSplit(), keepSplit: r.GetKeepSplit(), deferred: phaseOf(r.GetDeferred()),
-		crashes: r.GetCrashes(), fallback: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
+		crashes: r.GetCrashes(), lastResort: r.GetFallbackVariant(), interrupted: r.GetInterrupted(),
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(), readyForTests: r.GetReadyForTests(),
 		crashesSince: units.FromMS(r.GetCrashesSinceMs()), draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),

@@ -17,6 +17,9 @@ func (c *Controller) rollBackTo(tx store.Tx, actor string, req *donav1.ControlRo
 	service, to := req.GetService(), req.GetVariant()
 	reason := cmp.Or(req.GetReason(), "rolled back to "+to+" by an operator")
 	plan, err := c.variants.PlanReturn(tx, service, to)
+	if err == nil && plan.Lift {
+		err = c.lift(tx, actor, service, to, reason)
+	}
 	switch {
 	case err != nil, plan.Done: // so that the command can be repeated
 		return nil, None, err

@@ -311,20 +311,20 @@ func (c *Controller) checkStable(tx store.ReadTx, service, canary, stable string
 	return precondition("stable_variant", "is %s, which has no endpoint in service %s that can serve: it would receive all traffic", limits.Quote(stable), service)
 }
 
-// fallbackFor names the variant that must keep serving when req replaces the
+// lastResortFor names the variant that must keep serving when req replaces the
 // rollout of s while stable is unavailable.
-func fallbackFor(s *scene, req *donav1.StartRolloutRequest) string {
+func lastResortFor(s *scene, req *donav1.StartRolloutRequest) string {
 	if s == nil || !s.state.Phase.Live() {
 		return ""
 	}
-	fallback := s.state.fallback
-	if s.state.deferred != 0 && (fallback == "" || s.evidence.canaryServes()) {
-		fallback = s.state.Plan.Canary
+	lastResort := s.state.lastResort
+	if s.state.deferred != 0 && (lastResort == "" || s.evidence.canaryServes()) {
+		lastResort = s.state.Plan.Canary
 	}
-	if fallback == req.GetCanaryVariant() || fallback == req.GetStableVariant() {
+	if lastResort == req.GetCanaryVariant() || lastResort == req.GetStableVariant() {
 		return ""
 	}
-	return fallback
+	return lastResort
 }
 
 func (c *Controller) holdsAll(tx store.ReadTx, service, canary, stable string) error {
@@ -354,7 +354,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 	r := &statev1.Rollout{
 		Id: id, Spec: spec, State: Pending.proto(), CreatedMs: now, LastTickMs: now, Transitions: 1, PreflightWarnings: p.warnings[:len(spec.Analysis)],
 		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
-		FallbackVariant: fallbackFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
+		FallbackVariant: lastResortFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
 	}
 	s, err := stateOf(r)
 	if err != nil {

@@ -39,7 +39,7 @@ type State struct {
 	interrupted, reinstated    bool
 	deferred                   Phase
 	crashes, withdrawnShare    uint32
-	fallback                   string
+	lastResort                 string // FallbackVariant
 	stepsStarted               []int64
 	queryFailures              []*statev1.QueryFailures
 	capacity                   capacityWait
@@ -64,7 +64,7 @@ func (s State) share() uint32 {
 	case s.Phase == Promoted:
 		return units.FullShare
 	case s.reinstated:
-		return min(s.withdrawnShare, units.FullShare-trialShare)
+		return min(s.withdrawnShare, units.FullShare-verificationShare)
 	case !s.inStep(), s.deferred != 0 && !s.keepSplit:
 		return 0
 	case s.controlSplit:
@@ -362,7 +362,7 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 	mayServe := e.canaryServes() || n.Phase == Promoted && e.fleet.CanarySilent
 	// An operator can always end a rollout that has nothing left to serve with.
 	hostEndsStep := n.inStep() && e.Op == NoOp
-	worthWaiting := mayServe || n.fallback != "" || hostEndsStep
+	worthWaiting := mayServe || n.lastResort != "" || hostEndsStep
 	useful := n.Phase != Aborted && worthWaiting
 	if e.stableProblem() != "" && useful {
 		// Standby covers missing endpoints. It does not cover failing ones.

@@ -11,12 +11,17 @@ import (
 // service, the variants, standby_seconds and min_capacity_percent. The stable variant need
 // not have endpoints. It returns Precondition if the canary is quarantined.
 func (c *Controller) Switch(tx store.Tx, actor string, spec *donav1.StartRolloutRequest, reason string) (id string, err error) {
-	service := spec.GetService()
-	p := &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: &donav1.StartRolloutRequest{
-		Service: service, CanaryVariant: spec.GetCanaryVariant(), StableVariant: spec.GetStableVariant(),
+	return c.switchTo(tx, actor, &donav1.StartRolloutRequest{
+		Service: spec.GetService(), CanaryVariant: spec.GetCanaryVariant(), StableVariant: spec.GetStableVariant(),
 		StandbySeconds: spec.StandbySeconds, MinCapacityPercent: spec.MinCapacityPercent,
-		Steps: []uint32{100}, StepSeconds: limits.MinStepSeconds,
-	}}
+	}, reason)
+}
+
+// switchTo is Switch with all of spec's settings except its steps, which it sets.
+func (c *Controller) switchTo(tx store.Tx, actor string, spec *donav1.StartRolloutRequest, reason string) (id string, err error) {
+	service := spec.GetService()
+	spec.Steps, spec.StepSeconds = []uint32{100}, limits.MinStepSeconds
+	p := &Prepared{c: c, id: NewID("r", c.o.WallClock()), req: spec}
 	if err := CheckStart(p.req); err != nil {
 		return "", err
 	}

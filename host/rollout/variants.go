@@ -89,6 +89,10 @@ func (a actions) Approve(tx store.Tx, actor, service, reason string) error {
 	return a.do(tx, actor, service, Approve, reason)
 }
 
+func (a actions) Switch(tx store.Tx, actor string, spec *donav1.StartRolloutRequest, reason string) (string, error) {
+	return a.switchTo(tx, actor, spec, reason)
+}
+
 func (a actions) Lift(tx store.Tx, actor, service, variant, reason string) error {
 	return a.lift(tx, actor, service, variant, reason)
 }

@@ -18,11 +18,11 @@ import (
 // A stable variant can pass its health checks and still fail requests, and
 // only traffic reveals that. A rollback or abort takes effect immediately
 // and is verified afterwards. If stable fails, the canary is reinstated and the
-// action is deferred until stable serves its remaining share, at least trialShare.
+// action is deferred until stable serves its remaining share, at least verificationShare.
 const (
-	verifyIndex  = "rollout/verify"
-	verifyPeriod = 5 * time.Minute
-	trialShare   = 1 * units.PerPercent
+	verifyIndex       = "rollout/verify"
+	verifyPeriod      = 5 * time.Minute
+	verificationShare = 1 * units.PerPercent
 	// stillServing is how long a successful call outweighs stable's lack of eligible
 	// endpoints, which may only have lost their heartbeats.
 	stillServing = 4 * time.Second

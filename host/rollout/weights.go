@@ -44,8 +44,8 @@ func split(s State) []*donav1.VariantWeight {
 	if s.Plan.spec.GetReshuffle() || s.draw.GetNumber() > 0 {
 		weights[0].Salt = s.cohortKey()
 	}
-	if s.fallback != "" && s.Phase.Live() {
-		weights = append(weights, &donav1.VariantWeight{Variant: s.fallback, Standby: true})
+	if s.lastResort != "" && s.Phase.Live() {
+		weights = append(weights, &donav1.VariantWeight{Variant: s.lastResort, Standby: true})
 	}
 	return weights
 }

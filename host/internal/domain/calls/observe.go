@@ -1,8 +1,8 @@
 package calls
 
 import (
-	"cmp"
 	"math"
+	"net/url"
 	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
@@ -92,10 +92,10 @@ func (b *Batch) observe(w *statev1.Window, calls []*donav1.CallOutcome) {
 	for _, call := range calls {
 		if sample := call.GetSample(); sample != nil && !b.Abandoned {
 			o := &statev1.Observation{
-				Second: now, Client: cmp.Or(sample.GetSource(), sample.GetVisitor(), sample.GetClient()),
+				Second: now, Client: classify.Client(sample),
 				Route: classify.Hash(sample.GetRoute()), Symptom: storedSymptom(b.statuses.symptom(call), sample),
 				LatencyMs: uint32(min(call.GetLatencyUs()/1000, math.MaxUint32)), Compared: sample.GetBasisPoints() > 0 && !sample.GetTrial(),
-				Accepted: b.isAccepted(call),
+				Accepted: b.isAccepted(call), ShowsAccess: showsAccess(sample),
 			}
 			sampled = append(sampled, o)
 			if o.Symptom == verdict.StoredSymptom(classify.None) && !sample.GetForeignAsset() {
@@ -116,6 +116,18 @@ func (b *Batch) observe(w *statev1.Window, calls []*donav1.CallOutcome) {
 	if n := len(w.Observations); n > 0 && w.Observations[n-1].Second < now-observationSeconds {
 		w.Observations = nil
 	}
+}
+
+// showsAccess reports whether a call's response shows if the variant admits its users. Files, login pages
+// and a form's redirect also work on a version that has lost every session, and strangers may be refused
+// on purpose.
+func showsAccess(sample *donav1.CallSample) bool {
+	route := sample.GetRoute()
+	isPublic := classify.IsStatic(route) || classify.IsEntryPage(&url.URL{Path: route})
+	mayBeSpam := classify.IsWrite(route) && sample.GetSource() != 0 && !sample.GetCredentials()
+	isStranger := sample.GetAnonymousRead() || mayBeSpam
+	movesOn := sample.GetRedirect() != 0 && sample.GetRedirect() != classify.ToEntryPage
+	return !isPublic && !isStranger && !movesOn
 }
 
 // choose returns up to n observations. It takes them from different clients if it can, so that a

@@ -25,6 +25,7 @@ type Release struct {
 	ID, Variant string
 	Earlier     []string
 	Spec        *donav1.StartRolloutRequest
+	Restored    bool // by a rollback; Earlier has the rejected variant
 }
 
 // ReleaseOf returns the release of a rollout's canary. It is the same after the promotion.
@@ -75,12 +76,16 @@ func (o *Outcomes) Of(r Release, accepted []string) *statev1.ReleaseOutcomes {
 			if slices.Contains(r.Earlier, other.Variant) {
 				stored.Usual = judge.Open(other).NextUsual()
 			}
+			if r.Restored && slices.Contains(other.Earlier, r.Variant) {
+				stored.Before = slices.Clone(other.Usual)
+			}
 		}
 		o.stored.Releases = append(all[max(0, len(all)+1-maxReleases):], stored)
 	}
-	if record := judge.Open(stored); record.Accept(accepted) || !slices.Equal(stored.Earlier, r.Earlier) {
+	outdated := !slices.Equal(stored.Earlier, r.Earlier) || stored.Restored != r.Restored
+	if record := judge.Open(stored); record.Accept(accepted) || outdated {
 		record.Flush()
-		stored.Earlier = r.Earlier
+		stored.Earlier, stored.Restored = r.Earlier, r.Restored
 		o.changed = true
 	}
 	return stored

@@ -55,8 +55,7 @@ func (r release) mayAct(f judge.Finding) bool {
 	if f.IsShape() && r.phase != inSteps { // callers may rely on the new shape by now
 		return false
 	}
-	// After a rollback, the open pages of the rejected version send requests that the old one refuses.
-	allowed := r.phase == inSteps || r.phase == inBake || f.Symptom == classify.Failure
+	allowed := r.phase != inStandby || f.Symptom == classify.Failure
 	reachable := r.writes != "" || f.HasReads()
 	return r.reads != "" && allowed && reachable
 }
@@ -99,7 +98,8 @@ func (l *lineup) releaseInSteps(tx store.ReadTx) ([]release, error) {
 	}
 	accepted, err := rollouts.AcceptedIn(tx, l.rollout)
 	r := release{Release: calls.ReleaseOf(l.rollout), accepted: accepted}
-	if l.rollout.GetDeferred() == 0 {
+	otherExperiment := l.rollout.GetControlSplit() || l.rollout.GetPause().GetActive()
+	if l.rollout.GetDeferred() == 0 && !otherExperiment {
 		r.reads, r.writes = spec.StableVariant, spec.StableVariant
 	}
 	return []release{r}, err
@@ -178,7 +178,8 @@ func (l *lineup) evaluate(r release, stored *statev1.ReleaseOutcomes, wall time.
 	}
 	return slices.DeleteFunc(judge.Open(stored).Evaluate(q), func(f judge.Finding) bool {
 		expired := (r.phase == inStandby || r.phase == afterRollback) && wall.Sub(f.Latest) > warningLifetime
-		lacksNewFeature := r.phase == afterRollback && (f.Symptom == classify.NotFound || f.IsShape())
+		mayBeNewPage := f.Symptom == classify.NotFound && f.Level < judge.Corroborated
+		lacksNewFeature := r.phase == afterRollback && (mayBeNewPage || f.IsShape())
 		return f.Redundant || expired || lacksNewFeature
 	})
 }

@@ -17,6 +17,7 @@ type Return struct {
 	// Otherwise:
 	From               string // the variant that loses the traffic
 	Supersede          bool   // a rollout is in progress
+	Lift               bool   // the variant is quarantined, but was kept running for this
 	MinCapacityPercent *uint32
 }
 
@@ -27,14 +28,17 @@ func (m *Manager) PlanReturn(tx store.ReadTx, service, to string) (r Return, err
 		return r, err
 	}
 	v, spec := l.record(to), l.rollout.GetSpec()
+	undone, mayUndo := l.releaseAfterRollback()
+	r.Lift = mayUndo && undone.wayBack() == to && l.eligible[to] > 0
+	hasServed := r.Lift || v.GetOutcome() == promoted
 	switch {
-	case l.quarantined(to) != nil:
+	case l.quarantined(to) != nil && !r.Lift:
 		return r, precondition("variant", "is %s, which was rolled back and is quarantined: lift the quarantine first (dona rollout lift)", limits.Quote(to))
 	case l.servesAlone(to):
 		return Return{Done: true}, nil
 	case spec.GetStableVariant() == to && (l.rollingOut() || l.promotionStands()):
 		return Return{UndoLatest: true}, nil
-	case v.GetOutcome() != promoted && v.GetStage() != retiring && v.GetStage() != retired:
+	case !hasServed && v.GetStage() != retiring && v.GetStage() != retired:
 		return r, precondition("variant", "is %s, which is not a standby or retired variant of service %s", limits.Quote(to), service)
 	case l.rollingOut() && l.rollout.GetDeferred() != 0:
 		r.From = spec.GetCanaryVariant()

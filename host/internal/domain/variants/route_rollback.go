@@ -47,13 +47,9 @@ func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, breach Breach, dur
 		return nil, rollouts.ErrNeedsDurable
 	}
 	to := r.wayBack()
-	var plan Return
-	var err error
-	if r.phase == afterRollback {
-		plan = Return{From: r.Variant, Supersede: l.rollingOut()}
+	plan, err := m.PlanReturn(tx, l.service, to)
+	if err == nil && plan.Lift {
 		err = m.Rollouts.Lift(tx, m.Actor, l.service, to, breach.Reason)
-	} else {
-		plan, err = m.PlanReturn(tx, l.service, to)
 	}
 	if err != nil {
 		return nil, err
@@ -90,7 +86,7 @@ func (l *lineup) releaseAfterRollback() (_ release, found bool) {
 		return release{}, false
 	}
 	return release{
-		Release: calls.Release{ID: b.RolloutId + "/rollback", Variant: b.Restored, Earlier: []string{b.Rejected}, Spec: b.Spec},
+		Release: calls.Release{ID: b.RolloutId + "/rollback", Variant: b.Restored, Earlier: []string{b.Rejected}, Spec: b.Spec, Restored: true},
 		phase:   afterRollback, reads: b.Rejected, writes: b.Rejected, deadline: units.FromMS(b.DeadlineMs),
 	}, true
 }

@@ -137,15 +137,32 @@ func describeWarning(service string, r release, f judge.Finding) string {
 	if f.IsPrivate() {
 		warning += "; the proxy's log has the path for this hash"
 	}
+	if r.needsNewerCaller(f) {
+		warning += "; no test can run, because the proxy or SDK is too old; upgrade it to 0.7.0 or later"
+	}
 	return warning + r.advice(service, f.Difference())
+}
+
+// runsTrial reports whether callers up to 0.6.0 can test a finding, by sending a share of all reads to the
+// old version.
+func (r release) runsTrial(f judge.Finding) bool {
+	serverErrors := f.Symptom == classify.Failure && f.HasReads()
+	return serverErrors && f.OlderCallers && r.phase != inSteps
+}
+
+// lacksTester reports whether none of the callers that have reported a finding can test it.
+func (r release) lacksTester(f judge.Finding) bool { return f.OnlyOlderCallers && !r.runsTrial(f) }
+
+// needsNewerCaller excludes gRPC methods and declared routes, which no version of the SDK tests.
+func (r release) needsNewerCaller(f judge.Finding) bool {
+	isHTTP := strings.Contains(f.Name, " /")
+	wouldTest := r.mayAct(f) && !f.TestUntil.IsZero()
+	return isHTTP && wouldTest && r.lacksTester(f)
 }
 
 // advice is the end of a warning, with the commands that resolve it.
 func (r release) advice(service, difference string) string {
 	goBack := "dona rollout rollback " + service + " --to " + r.wayBack()
-	if r.phase == afterRollback {
-		goBack = "dona rollout lift " + service + " " + r.wayBack() // which rolls it out again
-	}
 	quoted := "'" + strings.ReplaceAll(difference, "'", `'\''`) + "'"
 	return fmt.Sprintf("; to go back, run: %s; to accept it, run: dona rollout accept %s --variant %s --difference %s", goBack, service, r.Variant, quoted)
 }
@@ -160,8 +177,8 @@ func (s suspicions) keep(r release, now time.Time) {
 // warn adds the warnings about a release, and keeps its earlier variants.
 func (s suspicions) warn(service string, r release, findings []judge.Finding, now time.Time) {
 	for _, f := range findings[:min(len(findings), maxWarnings)] {
-		// Once a rejected variant has stopped, there is no way back to it. So any server error keeps it.
-		keeps := f.Level >= judge.Suspected || r.phase == afterRollback && f.Symptom == classify.Failure
+		// Once a rejected variant has stopped, there is no way back to it. So any finding keeps it.
+		keeps := f.Level >= judge.Suspected || r.phase == afterRollback
 		if keeps {
 			s.keep(r, now)
 		}
@@ -181,7 +198,8 @@ func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
 	before := len(s.Watch.Tests)
 	for _, f := range findings {
 		t := f.Test(wall, r.phase != inSteps)
-		if t == nil || !r.mayAct(f) || len(s.Watch.Tests) == maxTests {
+		impossible := !r.mayAct(f) || r.lacksTester(f)
+		if t == nil || impossible || len(s.Watch.Tests) == maxTests {
 			continue
 		}
 		t.Variant, t.ReadVariant, t.WriteVariant = r.Variant, r.reads, r.writes
@@ -191,7 +209,7 @@ func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
 			continue
 		}
 		t.Statuses = limits.HTTPStatuses(r.Spec.GetFailureStatuses())
-		if f.OlderCallers && r.phase != inSteps && f.HasReads() {
+		if r.runsTrial(f) {
 			s.TrialVariant = r.reads
 		}
 	}

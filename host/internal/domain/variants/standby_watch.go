@@ -10,6 +10,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -56,7 +58,12 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 		if err := cmp.Or(err, acceptedErr); err != nil {
 			return err
 		}
-		if m.latestCalls(w).FailsAsSuccessor(standby.FailureLimit, wasFailing == name && wasSymptom == "") {
+		failedBefore := wasFailing == name && wasSymptom == ""
+		fails := m.latestCalls(w).FailsAsSuccessor(standby.FailureLimit, failedBefore)
+		if fails && !failedBefore && l.judgesByClient(name) {
+			fails = !verdict.OneClientFails(w, standby.FailureLimit)
+		}
+		if fails {
 			standby.FailingSuccessor = name
 			return nil
 		}
@@ -70,6 +77,14 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 		}
 	}
 	return nil
+}
+
+// judgesByClient reports whether a variant's routes are evaluated, so that a single client's failures have
+// a warning of their own. An explicit error limit counts requests.
+func (l *lineup) judgesByClient(variant string) bool {
+	spec := l.rollout.GetSpec()
+	limited := slices.Contains(verdict.PlanOf(spec).LimitedSymptoms(), classify.Failure.String())
+	return spec.GetCanaryVariant() == variant && comparison.Selected(spec) && !limited
 }
 
 // accepted lists a variant's differences that were accepted before or since its promotion.

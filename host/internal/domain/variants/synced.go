@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -178,6 +179,7 @@ func (m *Manager) moveTraffic(tx store.Tx, actor string, l *lineup, to, note str
 	}
 	if i := slices.IndexFunc(from, func(variant string) bool { return variant != to }); i >= 0 {
 		spec := &donav1.StartRolloutRequest{Service: l.service, CanaryVariant: to, StableVariant: from[i], StandbySeconds: new(uint32(DefaultStandbySeconds))}
+		l.copyGate(spec)
 		_, err := m.Rollouts.Switch(tx, actor, spec, "a rolling update replaces "+from[i]+" without a canary"+note)
 		return err
 	}
@@ -185,4 +187,16 @@ func (m *Manager) moveTraffic(tx store.Tx, actor string, l *lineup, to, note str
 		return nil
 	}
 	return m.Service.PutWeights(tx, l.service, []*donav1.VariantWeight{{Variant: to, Weight: 100}}, "")
+}
+
+// copyGate gives a switch without a canary the service's compare gate, so that its routes are evaluated
+// as after a promotion.
+func (l *lineup) copyGate(spec *donav1.StartRolloutRequest) {
+	t := l.template
+	if !comparison.Selected(t) || comparison.SelectedAsAdvisory(t) {
+		return
+	}
+	spec.Analysis = []*donav1.AnalysisQuery{comparison.Query()}
+	spec.MaxErrorPercent, spec.MaxErrorFraction = t.MaxErrorPercent, t.MaxErrorFraction
+	spec.FailureStatuses, spec.SuccessStatuses = t.FailureStatuses, t.SuccessStatuses
 }

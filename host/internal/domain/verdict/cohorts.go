@@ -51,6 +51,7 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	// Only a request to the canary shows whether it shares stable's outage, or is the fix.
 	untriedFix := in.Traffic.sharedOutage() && len(in.Traffic.CanaryRecent) == 0 && in.Share > 0
 	holds := in.Pause.GetActive() || !untriedFix && in.hasSharedFault()
+	holds = holds || in.awaitsTest()
 	if !bothServe || holds || last.GetNumber() >= maxDraws {
 		return next, ""
 	}
@@ -58,7 +59,9 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	waits := gate.Verdict == Missing && in.gathersEvidence() && in.TimeLeft == 0
 	sameClients := a.Clients < manyClients && 4*a.Clients < 4*last.GetClients()+requests
 	inDoubt := a.Recurring && (a.Concern == comparison.Likely || last.GetNumber() < maxDoubtDraws)
-	unsettled := inDoubt || a.Untestable
+	testWithheld := in.ControlSplit && a.Corroborated
+	unsettled := inDoubt || a.Untestable || testWithheld
+	unsettled = unsettled || in.keepsFailingUsers()
 	noProgress := lacking > 0 && next.Compared == last.GetCompared() && last.GetCheckedMs() >= units.ToMS(in.StepStarted)
 	oneSided := (noProgress || untried) && waits
 	switch {

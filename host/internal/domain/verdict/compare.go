@@ -83,7 +83,7 @@ func (in *Input) failsToOpenStreams(c Check) (Check, bool) {
 // worseWithAllTraffic repeats the step at 50% to find out whether the canary is the cause.
 func (in *Input) worseWithAllTraffic(c Check) (Check, bool) {
 	switch {
-	case !in.Comparison.NoControl:
+	case !in.Comparison.NoControl, in.awaitsTest():
 		return c, false
 	case in.Fleet.StableDown:
 		return c.with(Missing, "%s; %s has no eligible endpoint to compare with", c.Detail, in.Plan.Stable), true
@@ -92,6 +92,12 @@ func (in *Input) worseWithAllTraffic(c Check) (Check, bool) {
 	}
 	c.NeedsBaseline = true
 	return c, true
+}
+
+// awaitsTest reports whether a test of a route is running. A repetition or a draw would take away its
+// clients. In turn, no test begins during a repetition.
+func (in *Input) awaitsTest() bool {
+	return in.Comparison.Testable && !in.ControlSplit && in.Dwell < in.Plan.evidenceWait()
 }
 
 // CountFullShareFailure returns FullShareFailures after the check at an index has asked for a

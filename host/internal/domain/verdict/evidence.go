@@ -65,9 +65,12 @@ func (in *Input) suspectedRoute(c Check) (Check, bool) {
 	switch {
 	case !keepsFailing, a.Concern >= comparison.Likely && in.gathersEvidence(): // that step then waits anyway
 		return c, false
-	case a.Corroborated && in.lastStep():
+	case a.ServerErrors && in.mayRepeatForControl() && in.Dwell >= limit: // nothing shows yet whether stable works
+		c.NeedsBaseline = true
+		return c.with(Missing, "%s", c.Detail), true
+	case a.Testable && in.lastStep():
 		limit = max(limit, concernFactor*p.evidenceWait())
-	case a.Corroborated && in.gathersEvidence():
+	case a.Corroborated && (in.gathersEvidence() || in.lastStep()):
 		limit = max(limit, p.evidenceWait())
 	case !in.lastStep():
 		return c, false
@@ -226,7 +229,7 @@ func (in *Input) TimeToPromotion() time.Duration {
 	// traffic. The length of the evidence step also depends on whether stable returns.
 	dependsOnStable := in.Fleet.StableDown && in.Step <= evidenceStep
 	unknownWait := in.canaryUntried() || dependsOnStable
-	suspects = suspects || a.Failing
+	suspects = suspects || a.Failing || in.keepsFailingUsers()
 	openEnded := suspects || waits && unknownWait
 	if !measuring || openEnded || in.hasSharedFault() {
 		return 0

@@ -57,6 +57,19 @@ func (o Observations) latest(n int, seconds int64) (_ Observations, enough bool)
 	return o, false
 }
 
+// mostCommon returns the route or the client that has the most observations.
+func mostCommon(o Observations, keyOf func(*statev1.Observation) uint32) (most uint32) {
+	counts := map[uint32]int{}
+	for _, call := range o {
+		key := keyOf(call)
+		counts[key]++
+		if counts[key] > counts[most] {
+			most = key
+		}
+	}
+	return most
+}
+
 // onWorkingRoutes omits the symptoms of routes that have never had a normal response, such as
 // those that scanners try. If no route has had one, it omits nothing.
 func (o Observations) onWorkingRoutes(working []uint32) Observations {

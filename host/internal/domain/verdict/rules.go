@@ -50,7 +50,7 @@ type compareRule struct {
 }
 
 // hostEvidence has the compareRules that find a fault in evidence of the host's own.
-var hostEvidence = []string{"worse than a last resort", "failing without stable", "fails to open streams", "worse with all traffic", "shared fault"}
+var hostEvidence = []string{"worse than a last resort", "failing without stable", "fails to open streams", "worse with all traffic", "shared fault", "refuses most requests"}
 
 // overrules reports whether a rule would decide against a user's replacement of the plugin. It may
 // still hold a rollout about which that plugin is undecided.
@@ -88,6 +88,8 @@ var compareRules = []compareRule{
 	{"fails to open streams", (*Input).failsToOpenStreams},
 	{"worse with all traffic", (*Input).worseWithAllTraffic},
 	{"shared fault", (*Input).sharedFault},
+	{"failing route", (*Input).failingRoute},
+	{"refuses most requests", (*Input).refusesMost},
 	{"suspected route", (*Input).suspectedRoute},
 	{"evidence step", (*Input).awaitEvidence},
 	{"likely difference", (*Input).likelyDifference},

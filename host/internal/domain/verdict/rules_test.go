@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -257,6 +258,29 @@ func TestCompareRules(t *testing.T) {
 		in.serve(calls(20, 20), nil)
 		in.Traffic.StableOpen = OpenCalls{{Count: 10, Streaming: true}}
 	}
+	failingRoute := func(dwell time.Duration, edit func(*Input)) func(*Input) {
+		return func(in *Input) {
+			in.Comparison.FailingRoute, in.Dwell = "POST /save failed", dwell
+			edit(in)
+		}
+	}
+	// Four users request the routes in turn. The canary returns 403 on those below a number.
+	refusing := func(routes, below uint32, stableToo bool) func(*Input) {
+		return func(in *Input) {
+			in.FirstStepStarted, in.Dwell, in.Traffic.Second = now.Add(-time.Hour), time.Hour, now.Unix()
+			for i := range uint32(20) {
+				stable := &statev1.Observation{Second: now.Unix() - 1800, Client: 1 + i%4, Route: 1 + i%routes/4*(i%routes), ShowsAccess: true}
+				canary := proto.CloneOf(stable)
+				if canary.Route < below {
+					canary.Symptom = StoredSymptom(classify.Denied)
+				}
+				if stableToo {
+					stable = canary
+				}
+				in.Traffic.CanaryCalls, in.Traffic.StableCalls = append(in.Traffic.CanaryCalls, canary), append(in.Traffic.StableCalls, stable)
+			}
+		}
+	}
 	// The key is the rule that must decide. The plugin reports a breach only for a proven concern.
 	cases := map[string][]ruleCase{
 		"": {
@@ -294,7 +318,25 @@ func TestCompareRules(t *testing.T) {
 			{"it stopped once", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 1}), Missing, "waiting to see"},
 			{"it stopped twice", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 2}), Breach, "stopped both times that v2 got no traffic"},
 		},
+		"failing route": {
+			{"at first", "", failingRoute(time.Minute, unchanged), Missing, "checking a possible difference: POST /save failed"},
+			{"without an end", "", failingRoute(time.Hour, unchanged), Missing, "POST /save failed; v2 is not promoted while that lasts"},
+			{"in the last step", "", failingRoute(time.Hour, func(in *Input) {
+				in.toLastStep()
+				in.FullShareFailures = 1
+			}), Missing, "not promoted"},
+		},
+		"refuses most requests": {
+			{"on every route", "", refusing(5, 9, false), Missing, "v2 refuses most requests: denied responses in 20 of 20"},
+			{"on the only route", "", refusing(1, 9, false), Missing, "for 4 users, against 0 of 20"},
+		},
 		"evidence step": {
+			{"the busiest route is restricted", "", refusing(5, 2, false), Pass, ""},
+			{"stable refuses them too", "", refusing(5, 9, true), Pass, ""},
+			{"the refusals are accepted", "", func(in *Input) {
+				refusing(5, 9, false)(in)
+				in.Comparison.Accepted = []string{"denied"}
+			}, Pass, ""},
 			{"rehearsed, and no requests yet", "", rehearsed(time.Minute, Summary{}), Missing, "the rehearsal passed"},
 			{"rehearsed, and idle", "", rehearsed(2*time.Minute, Summary{}), Pass, ""},
 			{"rehearsed, with few requests", "", rehearsed(10*time.Minute, fewRequests), Missing, "no difference so far"},
@@ -328,6 +370,10 @@ func TestCompareRules(t *testing.T) {
 			{"a likely difference does not", "", concern(comparison.Likely, 2, time.Hour), Missing, "likely, but not proven"},
 		},
 		"suspected route": {
+			{"a test runs instead of a repetition", "", func(in *Input) {
+				noControl(0)(in)
+				in.Comparison.Failing, in.Comparison.Corroborated, in.Comparison.Testable = true, true, true
+			}, Missing, "checking a possible difference"},
 			{"several users keep failing", "", func(in *Input) {
 				in.Comparison.Failing, in.Comparison.Corroborated, in.Dwell = true, true, 5*time.Minute
 			}, Missing, "checking a possible difference"},

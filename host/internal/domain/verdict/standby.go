@@ -39,6 +39,17 @@ func (o Outcomes) FailsAsSuccessor(limit float64, wasFailing bool) bool {
 	return !o.recovered(limit) && (wasFailing || o.Exceeds(limit))
 }
 
+// OneClientFails reports whether the failures of a variant's last minute are within a limit, apart from
+// those of one client among several.
+func OneClientFails(w *statev1.Window, limit float64) bool {
+	all, p := Observations(w.GetObservations()), probe{symptom: classify.Failure}
+	latest, _ := all.latest(1, 60)
+	worst := mostCommon(latest.where(p.affects), (*statev1.Observation).GetClient)
+	isOther := func(call *statev1.Observation) bool { return call.Client != worst }
+	_, _, others := p.byClient(all.where(isOther))
+	return worst != 0 && others > 1 && p.rate(latest.where(isOther)).Value() <= cmp.Or(limit, mostRate)
+}
+
 // A successor has a new symptom after this many observations over this many seconds.
 const (
 	symptomCalls   = 10

@@ -19,6 +19,8 @@ type Summary struct {
 	Accepted []string `json:"accepted,omitempty"` // differences that are not compared
 	// WorstRoutes names the route on which stable has each symptom most often.
 	WorstRoutes map[string]string `json:"worst_routes,omitempty"`
+	// FailingRoute describes a route that keeps giving several users server errors, and works on stable.
+	FailingRoute string `json:"failing_route,omitempty"`
 	// MostlyFailed means that most of the canary's requests failed, at twice stable's rate or more.
 	MostlyFailed bool `json:"mostly_failed,omitempty"`
 	// Unsampled has the failures of both variants if no caller reports samples, and is otherwise nil.
@@ -43,6 +45,9 @@ func Summarize(req *pluginv1.EvaluateRequest, passed bool) Summary {
 		s.Assessment = comparison.Measure(c, req.GetStableVariant())
 	} else {
 		s.Assessment = comparison.Assess(c, req.GetStepPercent(), req.GetStableVariant())
+		if at := slices.IndexFunc(c.GetSuspectedRoutes(), comparison.FailsOnlyOnCanary); at >= 0 {
+			s.FailingRoute = c.SuspectedRoutes[at].GetDetail()
+		}
 	}
 	sampled := c.GetAll().GetCanary().GetRequests() + c.GetAll().GetStable().GetRequests()
 	if unsampled := c.GetUnidentified(); sampled == 0 && unsampled != nil {

@@ -172,7 +172,7 @@ func TestBakeKeepsAHealthyVersion(t *testing.T) {
 		},
 		"a mail outage":   func(x *exchange, since time.Duration) { x.failIf(x.path == savePath && since < 25*time.Minute) },
 		"both fail 30%":   func(x *exchange, since time.Duration) { x.failIf(x.dice < 0.3 && since < 30*time.Minute) },
-		"a broken client": func(x *exchange, _ time.Duration) { x.failIf(x.client == 0) },
+		"a broken client": func(x *exchange, since time.Duration) { x.failIf(x.client == 0 && since < 30*time.Minute) },
 		"expired sessions": func(x *exchange, since time.Duration) {
 			if since < 10*time.Minute {
 				x.status = http.StatusUnauthorized

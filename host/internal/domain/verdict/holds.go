@@ -1,0 +1,111 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/classify"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// With a few users, a proof can take a long time. Other suspicions only delay the promotion, but no
+// engineer would promote a version with one of these two while stable works. They hold the rollout for
+// as long as they last.
+
+const (
+	// Each variant's latest accessCalls show whether it refuses its users. It takes minRefusals, and
+	// minAccessCalls on stable.
+	accessCalls    = 20
+	minRefusals    = 4
+	minAccessCalls = 4
+)
+
+// refusals are the symptoms of a version that has lost its sessions, its routes or its credentials.
+var refusals = []classify.Symptom{classify.Denied, classify.Redirect, classify.ClientError, classify.NotFound}
+
+// failingRoute holds a canary that keeps giving several users server errors on a route.
+func (in *Input) failingRoute(c Check) (Check, bool) {
+	if in.Comparison.FailingRoute == "" {
+		return c, false
+	}
+	return in.holdFor(c, in.Comparison.FailingRoute)
+}
+
+// refusesMost holds a canary that refuses most requests of its users.
+func (in *Input) refusesMost(c Check) (Check, bool) {
+	detail, symptom := in.describeRefusals()
+	if detail == "" {
+		return c, false
+	}
+	c.Difference = symptom.String()
+	return in.holdFor(c, detail)
+}
+
+// keepsFailingUsers reports whether either rule finds a fault.
+func (in *Input) keepsFailingUsers() bool {
+	refused, _ := in.describeRefusals()
+	return in.Comparison.FailingRoute != "" || refused != ""
+}
+
+// holdFor applies in the last step and in the evidence step. In the others, a larger share is the faster
+// way to a verdict.
+func (in *Input) holdFor(c Check, detail string) (Check, bool) {
+	p := in.Plan
+	switch {
+	case !in.lastStep() && !in.gathersEvidence(), in.Fleet.StableDown:
+		return c, false
+	case in.Dwell < p.Duration(in.Step)+maxEarlyWait:
+		return c.waitingFor("checking a possible difference: %s", detail), true
+	case in.mayRepeatForControl():
+		c.NeedsBaseline = true
+		return c.with(Missing, "%s", detail), true
+	}
+	return c.with(Missing, "a difference is likely, but not proven: %s; %s is not promoted while that lasts; %s", detail, p.Canary, p.acceptAdvice()), true
+}
+
+// mayRepeatForControl reports whether the step may be repeated at ControlShare, because nothing else
+// can give stable requests. That happens once.
+func (in *Input) mayRepeatForControl() bool {
+	noControl := in.starvesStable() && !in.Comparison.Testable
+	return noControl && in.FullShareFailures == 0 && !in.Fleet.StableDown
+}
+
+// describeRefusals returns "" unless the canary refuses most requests of several users, and stable does not.
+// If other routes work, the refusals of a single one may be a deliberate restriction.
+func (in *Input) describeRefusals() (detail string, symptom classify.Symptom) {
+	canary, stable := in.latestAccess(in.Traffic.CanaryCalls), in.latestAccess(in.Traffic.StableCalls)
+	stableRefused := len(stable.where(isRefused))
+	if len(stable) < minAccessCalls || 4*stableRefused > len(stable) {
+		return "", classify.None
+	}
+	for _, s := range refusals {
+		p := probe{symptom: s, accepted: in.Comparison.Accepted}
+		_, users, _ := p.byClient(canary)
+		rate := p.rate(canary)
+		several := rate.Bad >= minRefusals && users > 1
+		if !several || classify.Covers(p.accepted, s.String()) || !p.exceeds(canary, mostRate) {
+			continue
+		}
+		worst := mostCommon(canary.where(p.affects), (*statev1.Observation).GetRoute)
+		others := p.rate(canary.where(func(call *statev1.Observation) bool { return call.Route != worst }))
+		if others.Total == 0 || mostly(others) {
+			onStable := tally.Rate{Bad: uint64(stableRefused), Total: uint64(len(stable))}
+			return fmt.Sprintf("%s refuses most requests: %s in %s of its latest, for %d users, against %s on %s",
+				in.Plan.Canary, nounOf(s.String()), rate, users, onStable, in.Plan.Stable), s
+		}
+	}
+	return "", classify.None
+}
+
+func isRefused(call *statev1.Observation) bool {
+	return slices.ContainsFunc(refusals, func(s classify.Symptom) bool { return call.Symptom == StoredSymptom(s) })
+}
+
+// latestAccess returns the latest calls of this rollout that show whether a variant admits its users. They
+// do not expire, because users who are refused stop trying.
+func (in *Input) latestAccess(o Observations) Observations {
+	began := in.Traffic.Second - int64(in.Now.Sub(in.FirstStepStarted).Seconds())
+	o = o.onWorkingRoutes(in.Traffic.WorkingRoutes).where(func(call *statev1.Observation) bool { return call.ShowsAccess && call.Second >= began })
+	return o[max(0, len(o)-accessCalls):]
+}
