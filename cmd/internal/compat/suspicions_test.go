@@ -58,9 +58,14 @@ func (d *deployment) storeSuspicions(released version) (check func()) {
 	}
 
 	site := d.startNotesProxy(released, "2001:db8")
-	for range failedUsers {
-		site.newUser("v2").save()
+	for range failedUsers - 1 { // the current host also requires that retries fail
+		user := site.newUser("v2")
+		for range 3 {
+			user.save()
+			time.Sleep(time.Second) // the host keeps only a few outcomes of each second
+		}
 	}
+	site.newUser("v2").save()
 	for range 2 { // the host stores a route's name once five clients have used it
 		site.newUser("v1").save()
 	}

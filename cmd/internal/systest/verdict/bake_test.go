@@ -29,7 +29,7 @@ func TestBakeWarnsForOneUserAndRollsBackForSeveral(t *testing.T) {
 	if exec.Command(python, "-c", "import django").Run() != nil {
 		t.Skip("missing tool: python3-django")
 	}
-	s := startSites(t, "broken-forms")[0]
+	s := shop.startSites(t, "broken-forms")[0]
 	s.MustDona("apply -f", s.Write("bake.yaml", shortBake))
 	users := s.signIn(4)
 	for range 3 {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,9 +25,18 @@ const (
 	exitRolledBack = 6
 )
 
-// A site is one service that runs testdata/shop.py. Its name is the fault of its second version.
+// An application is a module in testdata, and the flags with which dona run starts it.
+type application struct {
+	module string
+	flags  []string
+}
+
+var shop = application{module: "shop"}
+
+// A site is one service that runs an application. Its name is the fault of its second version.
 type site struct {
 	*systest.Cluster
+	app         application
 	t           *testing.T
 	name        string
 	identity    string
@@ -43,7 +53,7 @@ func TestDjangoReleasesNeedNoSettings(t *testing.T) {
 	if exec.Command(python, "-c", "import django").Run() != nil {
 		t.Skip("missing tool: python3-django")
 	}
-	sites := startSites(t, "healthy", "missing-url", "login-loop", "slow-query")
+	sites := shop.startSites(t, "healthy", "missing-url", "login-loop", "slow-query")
 	healthy, missing, loop, slow := sites[0], sites[1], sites[2], sites[3]
 	for _, s := range sites {
 		s.release()
@@ -78,17 +88,17 @@ func TestDjangoReleasesNeedNoSettings(t *testing.T) {
 }
 
 // startSites starts a host with mTLS, two proxies and the first version of each site.
-func startSites(t *testing.T, names ...string) (sites []*site) {
+func (app application) startSites(t *testing.T, names ...string) (sites []*site) {
 	c := systest.New(t, systest.Programs(t)).StartCluster("", "host")
-	source, err := os.ReadFile("testdata/shop.py")
+	source, err := os.ReadFile("testdata/" + app.module + ".py")
 	systest.Must(t, err)
-	script, proxies := c.Write("shop.py", string(source)), []string{c.Address(), c.Address()}
+	script, proxies := c.Write(app.module+".py", string(source)), []string{c.Address(), c.Address()}
 	for i, address := range proxies {
 		name := fmt.Sprint("proxy", i)
-		c.Start(name, nil, c.Program("dona"), "proxy", "--host", c.Hosts[0].GRPC, "--identity", c.Enroll(name, "svc/edge"), "--listen", address, "--sticky")
+		c.Start(name, nil, c.Program("dona"), "proxy", "--host", c.Hosts[0].GRPC, "--identity", c.Enroll(name, "svc/edge"), "--listen", address, "--sticky", "--trusted-proxy", "127.0.0.1")
 	}
 	for _, name := range names {
-		s := &site{Cluster: c, t: t, name: name, identity: c.Enroll(name, "svc/"+name), visitors: &visitors{host: name + ".test", proxies: proxies}}
+		s := &site{Cluster: c, app: app, t: t, name: name, identity: c.Enroll(name, "svc/"+name), visitors: &visitors{host: name + ".test", proxies: proxies}}
 		s.visitors.transport.MaxConnsPerHost = maxConnsPerProxy
 		token := strings.TrimSpace(string(c.MustDona("token create --role deployer --service", name, "ci-"+name)))
 		s.deployer = []string{"DONA_HOST=" + c.Hosts[0].HTTP, "DONA_CA_FILE=" + c.Bundle, "DONA_API_TOKEN=" + token}
@@ -112,10 +122,11 @@ func startSites(t *testing.T, names ...string) (sites []*site) {
 func (s *site) database() string { return s.Path(s.name + ".sqlite3") }
 
 func (s *site) run(variant, fault string) *systest.Process {
-	return s.Start(fmt.Sprintf("%s-%s-%d", s.name, variant, s.attempts), []string{"DATABASE=" + s.database(), "FAULT=" + fault},
-		s.Program("dona"), "run", s.name, "--host", s.Hosts[0].GRPC, "--identity", s.identity, "--variant", variant,
-		"--health", "/up", "--health-timeout", "30s", "--",
-		systest.Tool(s.t, "gunicorn"), "--threads", "6", "--chdir", s.Path(), "--bind", "127.0.0.1:{port}", "shop")
+	args := slices.Concat(
+		[]string{"run", s.name, "--host", s.Hosts[0].GRPC, "--identity", s.identity, "--variant", variant, "--health", "/up", "--health-timeout", "30s"},
+		s.app.flags,
+		[]string{"--", systest.Tool(s.t, "gunicorn"), "--threads", "6", "--chdir", s.Path(), "--bind", "127.0.0.1:{port}", s.app.module})
+	return s.Start(fmt.Sprintf("%s-%s-%d", s.name, variant, s.attempts), []string{"DATABASE=" + s.database(), "FAULT=" + fault}, s.Program("dona"), args...)
 }
 
 // release starts v2 and watches it, as a CI job does.

@@ -20,7 +20,7 @@ func TestDjangoWithAnotherSecretKey(t *testing.T) {
 	if exec.Command(python, "-c", "import django").Run() != nil {
 		t.Skip("missing tool: python3-django")
 	}
-	s := startSites(t, "secret-key")[0]
+	s := shop.startSites(t, "secret-key")[0]
 	var running sync.WaitGroup
 	t.Cleanup(func() {
 		running.Wait()
