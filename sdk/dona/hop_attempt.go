@@ -38,6 +38,7 @@ type attempt struct {
 	upgraded     atomic.Bool
 	received     atomic.Bool // part of the response body has arrived
 	isScript     bool        // the response has the media type of HTML, but runs as a script
+	cacheMiss    bool        // the response asks for a persisted GraphQL query, so it is neither success nor failure
 	refused      bool        // the endpoint refused the connection
 	reached      bool        // the endpoint accepted the request, but sent no valid response
 	method       string      // the path of a gRPC or gRPC-Web request
@@ -235,6 +236,10 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 	switch {
 	case a.purpose.Allows(purpose.ReportOutcome):
 		sample := a.sample(how == flight.Completed)
+		if a.cacheMiss {
+			a.pick.Cancel()
+			break
+		}
 		a.noteForTests(result, sample)
 		if a.hung(result) {
 			a.reportUncounted(result, sample)

@@ -99,6 +99,19 @@ func expectsBody(req *http.Request) bool {
 	return req.Method != http.MethodHead && req.Method != http.MethodOptions
 }
 
+// rejectsPersistedQuery reports whether a response with an error status is a cache miss. That must be
+// known before the response is forwarded, or repeated on another variant. The body remains complete.
+func (a *attempt) rejectsPersistedQuery(resp *http.Response) bool {
+	if resp.StatusCode < http.StatusBadRequest || !graphql.MayBePersisted(a.req, a.hop.graphQLBody) {
+		return false
+	}
+	if !shape.IsJSON(inspect.MediaType(resp)) {
+		return false
+	}
+	head, _ := peekBody(resp)
+	return graphql.IsCacheMiss(head)
+}
+
 // inspect evaluates a response that has ended. complete means that the caller has read all of it.
 func (a *attempt) inspect(complete bool) (graphQLErrors bool, observed []*donav1.ShapeObservation) {
 	in := a.inspection
@@ -109,6 +122,10 @@ func (a *attempt) inspect(complete bool) (graphQLErrors bool, observed []*donav1
 	if in.graphQL && graphql.HasErrors(a.resp, prefix) {
 		return true, nil
 	}
+	if in.graphQL && graphql.IsCacheMiss(prefix) {
+		a.cacheMiss = true
+		return false, nil
+	}
 	if in.request.Route == 0 || a.status.Failure {
 		return false, nil
 	}
@@ -116,8 +133,7 @@ func (a *attempt) inspect(complete bool) (graphQLErrors bool, observed []*donav1
 	if found == nil {
 		found = shape.Of(inspect.MediaType(a.resp), prefix, whole && complete)
 	}
-	// A request to send a persisted query again is no error, and no result either.
-	if found == nil || in.graphQL && found.HasErrors() {
+	if found == nil || in.graphQL && found.HasErrors() { // errors are no result to compare
 		return false, nil
 	}
 	resp := inspect.Response{Shape: found, Bytes: len(prefix), Variant: a.pick.Endpoint.Variant, Client: a.hop.recipient(a.req)}

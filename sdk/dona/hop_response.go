@@ -24,8 +24,9 @@ func (a *attempt) wrap(resp *http.Response) {
 	if a.hop.visit != nil || a.pick.assigned.use != notSampled { // otherwise, do not wait for the body
 		a.isScript = runsAsScript(a.req, resp)
 	}
+	a.cacheMiss = a.rejectsPersistedQuery(resp)
 	if v := a.hop.visit; v != nil {
-		v.IsScript = a.isScript
+		v.IsScript, v.cacheMiss = a.isScript, a.cacheMiss
 	}
 	a.resp, a.body = resp, resp.Body
 	a.call.Responded(resp.ContentLength < 0)

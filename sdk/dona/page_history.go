@@ -53,7 +53,7 @@ func (a *attempt) recordHistory() {
 	if !wanted || a.method != "" || !s.history.sampler.selects() {
 		return
 	}
-	if !a.purpose.Allows(purpose.ReportActivity) || a.foreignAction() {
+	if !a.purpose.Allows(purpose.ReportActivity) || a.foreignAction() || a.cacheMiss {
 		return
 	}
 	symptom := classify.Status(a.resp.StatusCode)

@@ -57,6 +57,9 @@ func (v *visit) rewindAction(req *http.Request) {
 
 // lacks reports whether a variant lacks a file or an action for which another one can be tried.
 func (v *visit) lacks(resp *http.Response) bool {
+	if v.cacheMiss { // the client sends the query in full, so that this variant learns it
+		return false
+	}
 	return v.Missing(resp) || v.action != nil && reqkind.UnknownAction(resp)
 }
 

@@ -22,6 +22,8 @@ type visit struct {
 	search searchResult
 	held   *heldMiss
 	action []byte // the body of a server action that may be repeated
+
+	cacheMiss bool // that of the latest attempt
 }
 
 // begin replaces v with the state of a new request.

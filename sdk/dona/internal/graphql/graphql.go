@@ -4,11 +4,13 @@ package graphql
 
 import (
 	"bytes"
+	"iter"
 	"net/http"
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/shape"
 	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
 // IsRequest reports whether a request's path or media types name GraphQL.
@@ -32,47 +34,82 @@ func HasErrors(resp *http.Response, prefix []byte) bool {
 	return resp.StatusCode == http.StatusOK && shape.IsJSON(inspect.MediaType(resp)) && hasErrors(prefix)
 }
 
-// hasErrors reports whether a result, or one in a batch, has a list "errors" that is not empty.
-// The document may be cut off anywhere.
-func hasErrors(document []byte) bool {
-	resultDepth := 1
-	if _, batch := cutToken(document, "["); batch {
-		resultDepth = 2
+// MayBePersisted reports whether a request could name a query by its hash. body is nil if it has not been read.
+func MayBePersisted(req *http.Request, body []byte) bool {
+	const extension = "persistedQuery"
+	if !reqkind.HasBody(req) {
+		return strings.Contains(req.URL.RawQuery, extension)
 	}
-	for depth := 0; len(document) > 0; {
-		c := document[0]
-		document = document[1:]
-		switch c {
-		case '{', '[':
-			depth++
-		case '}', ']':
-			depth--
-		case '"':
-			var text []byte
-			text, document = cutString(document)
-			if depth == resultDepth && string(text) == "errors" && listsErrors(document) {
-				return true
-			}
+	return IsRequest(req) && (body == nil || bytes.Contains(body, []byte(extension)))
+}
+
+// IsCacheMiss reports whether a response only asks the client to send a persisted query in full, as
+// a server does until its cache is filled. Servers use various statuses for that.
+func IsCacheMiss(prefix []byte) (isMiss bool) {
+	for first := range firstErrors(prefix) {
+		// A server with a fixed list of queries would reject the full query too.
+		isMiss = namesCacheMiss(first) && !bytes.Contains(first, []byte("PERSISTED_QUERY_NOT_IN_LIST"))
+		if !isMiss {
+			break
+		}
+	}
+	return isMiss
+}
+
+func namesCacheMiss(text []byte) bool {
+	return bytes.Contains(text, []byte("PersistedQueryNotFound")) || bytes.Contains(text, []byte("PERSISTED_QUERY_NOT_FOUND"))
+}
+
+func hasErrors(document []byte) bool {
+	for first := range firstErrors(document) {
+		if !namesCacheMiss(first) {
+			return true
 		}
 	}
 	return false
 }
 
-// maxCacheMiss is how far into an error its message or code is expected.
-const maxCacheMiss = 256
+// firstErrors yields the start of the first item in the list "errors" of a result, or of each one in
+// a batch. The document may be cut off anywhere.
+func firstErrors(document []byte) iter.Seq[[]byte] {
+	resultDepth := 1
+	if _, batch := cutToken(document, "["); batch {
+		resultDepth = 2
+	}
+	return func(yield func([]byte) bool) {
+		for depth, rest := 0, document; len(rest) > 0; {
+			c := rest[0]
+			rest = rest[1:]
+			switch c {
+			case '{', '[':
+				depth++
+			case '}', ']':
+				depth--
+			case '"':
+				var text []byte
+				text, rest = cutString(rest)
+				if depth != resultDepth || string(text) != "errors" {
+					continue
+				}
+				if first, found := firstItem(rest); found && !yield(first) {
+					return
+				}
+			}
+		}
+	}
+}
 
-// listsErrors examines what follows the string "errors".
-func listsErrors(rest []byte) bool {
+// maxErrorHead is how far into an error its message and code are expected.
+const maxErrorHead = 256
+
+// firstItem examines what follows the string "errors".
+func firstItem(rest []byte) (head []byte, found bool) {
 	rest, isKey := cutToken(rest, ":")
 	rest, isList := cutToken(rest, "[")
 	rest, isEmpty := cutToken(rest, "]")
-	// A server that has just started asks clients to send each persisted query once more.
-	first, _, _ := bytes.Cut(rest[:min(len(rest), maxCacheMiss)], []byte("}"))
-	if bytes.Contains(first, []byte("PersistedQueryNotFound")) || bytes.Contains(first, []byte("PERSISTED_QUERY_NOT_FOUND")) {
-		return false
-	}
+	head, _, _ = bytes.Cut(rest[:min(len(rest), maxErrorHead)], []byte("}"))
 	hasItem := !isEmpty && len(rest) > 0
-	return isKey && isList && hasItem
+	return head, isKey && isList && hasItem
 }
 
 func cutToken(document []byte, token string) (rest []byte, found bool) {

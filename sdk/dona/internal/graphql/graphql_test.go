@@ -132,3 +132,21 @@ func FuzzHasErrors(f *testing.F) {
 		hasErrors([]byte(text)) // it must not panic
 	})
 }
+
+func TestIsCacheMiss(t *testing.T) {
+	const miss = `{"errors":[{"message":"PersistedQueryNotFound"}]}`
+	for body, want := range map[string]bool{
+		miss: true,
+		`{"errors":[{"message":"Unknown hash","extensions":{"code":"PERSISTED_QUERY_NOT_FOUND"`: true,
+		`[{"data":{}},` + miss + `]`:     true,
+		`[` + miss + `,` + failure + `]`: false,
+		`{"errors":[{"message":"PersistedQueryNotFound","extensions":{"code":"PERSISTED_QUERY_NOT_IN_LIST"}}]}`: false,
+		`{"data":{"log":` + miss + `}}`: false,
+		failure:                         false,
+		``:                              false,
+	} {
+		if got := IsCacheMiss([]byte(body)); got != want {
+			t.Errorf("%s: got %t", body, got)
+		}
+	}
+}
