@@ -17,7 +17,7 @@ const (
 // MaxFieldLen is the longest name of a field, in bytes.
 const MaxFieldLen = 100
 
-const keyPattern = `(\*|#[0-9a-f]{4}|[\w@$-]+)`
+const keyPattern = `(\*|#[0-9a-f]{4}|[\pL\w@$:-]+)`
 
 var fieldName = regexp.MustCompile(`^(\[\]|` + keyPattern + `)(\[\]|\.` + keyPattern + `)*$`)
 

@@ -52,9 +52,11 @@ func (s *Shape) lostAs(f field, other *Shape) string {
 	switch {
 	case f.valueTypes() == 0, now.types&f.valueTypes() != 0:
 		return ""
+	case f.isIrregular && !s.comparesSeparately(f, other):
+		return ""
 	case now.valueTypes() != 0:
 		return now.types.String()
-	case !s.isRequired(f):
+	case !s.isRequired(f, other):
 		return ""
 	case now.types == nullType:
 		return nullType.String()
@@ -66,17 +68,23 @@ func (s *Shape) lostAs(f field, other *Shape) string {
 	return missing
 }
 
+// comparesSeparately reports whether an irregular key is a field whose change anyKey does not show.
+func (s *Shape) comparesSeparately(f field, other *Shape) bool {
+	shared := s.find(hashKey(s.fields[f.parent].id, []byte(anyKey)))
+	return s.lostAs(shared, other) == "" && s.isField(f, other)
+}
+
 // isRequired reports whether a field has had a value wherever it could.
-func (s *Shape) isRequired(f field) bool {
+func (s *Shape) isRequired(f field, other *Shape) bool {
 	switch {
 	case f.types&nullType != 0, f.key == "error":
 		return false
 	case f.key == "": // the document
 		return true
-	case s.mayBeData(f) && !f.isCommon:
+	case f.values == 0, f.values != s.fields[f.parent].containers(f.key):
 		return false
 	}
-	return f.values > 0 && f.values == s.fields[f.parent].containers(f.key)
+	return f.isCommon || !s.mayBeData(f) || s.isField(f, other)
 }
 
 func (s *Shape) changeOf(at int, after *Shape) Change {

@@ -17,8 +17,8 @@ const (
 	maxKeyDigits = 2
 )
 
-// isID reports whether a key is not spelled like the name of a field.
-func isID(key []byte) bool {
+// isIrregular reports whether a key is not spelled like an identifier.
+func isIrregular(key []byte) bool {
 	digits := 0
 	for i, c := range key {
 		switch {
@@ -72,7 +72,8 @@ func isCommon(key []byte) bool {
 
 // mayBeData reports whether a field's key seems to come from the application's data.
 func (s *Shape) mayBeData(f field) bool {
-	return f.key == anyKey || f.key != itemKey && s.fields[f.parent].isMap
+	isInMap := f.key != itemKey && s.fields[f.parent].isMap
+	return f.key == anyKey || f.isIrregular || isInMap
 }
 
 func (s *Shape) mayName(f field) bool {

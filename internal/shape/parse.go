@@ -216,7 +216,7 @@ func (p *parser) object(at int, pos position) {
 	first := len(p.filled)
 	var types jsonType
 	for p.peek() == '"' {
-		key := p.text()
+		key := unescape(p.text())
 		if p.peek() == 0 {
 			break
 		}
@@ -227,14 +227,20 @@ func (p *parser) object(at int, pos position) {
 			p.skip()
 			continue
 		}
-		if isID(key) {
+		own := unrecorded
+		if isIrregular(key) {
+			own = p.irregularChild(at, key)
 			key = []byte(anyKey)
 		}
 		child := p.child(at, key)
-		t := p.value(child, inner) &^ nullType
-		types |= t
-		if t != 0 && child != unrecorded && !slices.Contains(p.filled[first:], child) {
-			p.filled = append(p.filled, child)
+		t := p.value(child, inner)
+		if own != unrecorded {
+			p.fields[own].types |= t
+		}
+		if t&^nullType != 0 {
+			types |= t
+			p.fill(first, child)
+			p.fill(first, own)
 		}
 	}
 	children := p.filled[first:]
@@ -247,6 +253,25 @@ func (p *parser) object(at int, pos position) {
 		for _, child := range children {
 			p.fields[child].values++
 		}
+	}
+}
+
+// unescape decodes a key, because encoders differ in what they escape.
+func unescape(key []byte) []byte {
+	if bytes.IndexByte(key, '\\') < 0 {
+		return key
+	}
+	var decoded string
+	if err := json.Unmarshal([]byte(`"`+string(key)+`"`), &decoded); err != nil {
+		return key
+	}
+	return []byte(decoded)
+}
+
+// fill notes that a field has a value in the open object, whose fields start at first.
+func (p *parser) fill(first, child int) {
+	if child != unrecorded && !slices.Contains(p.filled[first:], child) {
+		p.filled = append(p.filled, child)
 	}
 }
 
@@ -268,18 +293,21 @@ func (p *parser) noteTopLevel(key []byte) {
 // have one type, and at least half of its keys are unusual for fields. The items of a list are records.
 func (p *parser) looksLikeMap(at int, children []int, types jsonType) bool {
 	key := p.fields[at].key
-	wrapsOne := len(children) == 1 && types&(objectType|listType) != 0
-	isEnvelope := wrapsOne && (at == 0 || key == "data")
-	if key == itemKey || isEnvelope || bits.OnesCount8(uint8(types)) != 1 {
-		return false
-	}
-	common := 0
+	var keys, common int
 	for _, child := range children {
+		if !p.fields[child].isIrregular { // anyKey stands for those
+			keys++
+		}
 		if p.fields[child].isCommon {
 			common++
 		}
 	}
-	return 2*common <= len(children)
+	wrapsOne := keys == 1 && types&(objectType|listType) != 0
+	isEnvelope := wrapsOne && (at == 0 || key == "data")
+	if key == itemKey || isEnvelope || bits.OnesCount8(uint8(types)) != 1 {
+		return false
+	}
+	return 2*common <= keys
 }
 
 // child returns the position of a field, which it inserts if necessary.
@@ -292,6 +320,22 @@ func (p *parser) child(parent int, key []byte) int {
 		return at
 	}
 	return p.insert(field{id: id, parent: parent, key: string(key), isCommon: isCommon(key)})
+}
+
+// irregularChild returns the position of an irregular key's own field, which it inserts if necessary.
+func (p *parser) irregularChild(parent int, key []byte) int {
+	if parent == unrecorded || p.fields[parent].hasDataKeys {
+		return unrecorded
+	}
+	id := hashKey(p.fields[parent].id, key)
+	if at, found := p.index[id]; found && p.fields[at].isIrregular {
+		return at
+	}
+	if isData(key) {
+		p.fields[parent].hasDataKeys = true
+		return unrecorded
+	}
+	return p.insert(field{id: id, parent: parent, key: string(key), isIrregular: true})
 }
 
 // hashKey extends the hash of a path.

@@ -28,8 +28,9 @@ func (k Kind) String() string { return kindNames[k] }
 
 // Fields beyond these limits are not compared.
 const (
-	maxFields = 256
-	maxDepth  = 12
+	maxFields    = 256
+	maxIrregular = 64 // in addition, so that a large map displaces no other field
+	maxDepth     = 12
 )
 
 // A Shape describes any number of responses. Its zero value describes none.
@@ -38,9 +39,11 @@ type Shape struct {
 	withErrors int     // the responses with a top-level list "errors" that is not empty
 	fields     []field // the document comes first, and every field after its parent
 	index      map[uint32]int
+	irregular  int // how many of the fields are
 }
 
-// A field is a position in a document. The items of a list share one, as do keys that are IDs.
+// A field is a position in a document. The items of a list share one, as do an object's irregular
+// keys. An irregular key that may be a name also has a field of its own, without children.
 type field struct {
 	id     uint32 // a hash of its path
 	parent int
@@ -57,6 +60,9 @@ type field struct {
 	isCommon  bool   // the key consists of common words
 	isMap     bool   // its keys may be data
 	overflows bool   // it has children that were not recorded
+
+	isIrregular bool
+	hasDataKeys bool // it has irregular keys without a field of their own
 }
 
 // The keys of the fields that stand for several.
@@ -168,7 +174,7 @@ func (s *Shape) Add(response *Shape, client uint32) {
 	for i, f := range response.fields {
 		at, found := s.index[f.id]
 		if !found {
-			at = s.insert(field{id: f.id, parent: positions[f.parent], key: f.key, isCommon: f.isCommon, client: client})
+			at = s.insert(field{id: f.id, parent: positions[f.parent], key: f.key, isCommon: f.isCommon, isIrregular: f.isIrregular, client: client})
 		}
 		positions[i] = at
 		if at != unrecorded {
@@ -189,6 +195,7 @@ func (f *field) add(other field, client uint32) {
 	f.isShared = f.isShared || isShared
 	f.isMap = f.isMap || other.isMap
 	f.overflows = f.overflows || other.overflows
+	f.hasDataKeys = f.hasDataKeys || other.hasDataKeys
 }
 
 // unrecorded is the position of a field that a shape does not have.
@@ -199,7 +206,12 @@ func (s *Shape) insert(f field) int {
 	switch {
 	case f.parent == unrecorded:
 		return unrecorded
-	case len(s.fields) == maxFields:
+	case f.isIrregular && s.irregular == maxIrregular:
+		s.fields[f.parent].hasDataKeys = true
+		return unrecorded
+	case f.isIrregular:
+		s.irregular++
+	case len(s.fields)-s.irregular == maxFields:
 		s.fields[f.parent].overflows = true
 		return unrecorded
 	case s.index == nil:

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -58,6 +59,62 @@ func TestLostFields(t *testing.T) {
 	}
 }
 
+func TestOrdinaryKeysAreFields(t *testing.T) {
+	for _, c := range []struct{ before, after, parent, key string }{
+		{`{"@id":"/a","hydra:member":[{"id":1}],"hydra:totalItems":1}`, `{"@id":"/a","member":[{"id":1}],"hydra:totalItems":1}`, "", "hydra:member"},
+		{`{"hydra:member":[],"hydra:totalItems":0}`, `{"hydra:member":[],"hydra:totalItems":"0"}`, "", "hydra:totalItems"},
+		{`{"name":"a","sha256":"b"}`, `{"name":"a","sha512":"b"}`, "", "sha256"},
+		{`{"file":{"name":"a","sha256":"b"}}`, `{"file":{"name":"a"}}`, "file.", "sha256"},
+		{`{"id":1,"gr\u00f6\u00dfe":2}`, `{"id":1}`, "", "größe"},
+		{`{"name":"a","größe":2}`, `{"name":"a","größe":null}`, "", "größe"},
+		{`{"@odata.count":1,"value":[]}`, `{"value":[]}`, "", "@odata.count"},
+		{`[{"iso_3166_1":"DE","name":"a"}]`, `[{"name":"a"}]`, "[].", "iso_3166_1"},
+		{`[{"First Name":"a","2fa":true}]`, `[{"First Name":"a"}]`, "[].", "2fa"},
+		{`{"id":1,"名前":"a"}`, `{"id":1}`, "", "名前"},
+		{`{"iban":"DE1","bic":"X","holder":"a"}`, `{"iban":"DE1","holder":"a"}`, "", "bic"},
+		{`{"bic":"X"}`, `{"BIC":"X"}`, "", "bic"},
+		{`{"account":{"iban":"DE1","bic":"X","holder":"a"}}|{"account":{"iban":"DE1","bic":"X","holder":"a","memo":"b"}}`,
+			`{"account":{"iban":"DE1","holder":"a"}}`, "account.", "bic"},
+	} {
+		changes := Compare(sum(t, c.before, Anybody), sum(t, c.after, 1))
+		if got := describe(t, changes); len(changes) != 1 || changes[0].Field != c.parent+classify.PrivateKey(c.key) {
+			t.Errorf("%s to %s: got %q", c.before, c.after, got)
+			continue
+		}
+		field := c.parent + c.key
+		isAccepted := classify.IsField(field) && IsAccepted([]string{"shape:/a " + field}, changes[0].ShapeChange, "GET /a")
+		if !isAccepted && !strings.Contains(c.key, ".") {
+			t.Errorf("%s cannot be accepted under its name", field)
+		}
+	}
+}
+
+// Service files have accepted these names.
+func TestIrregularKeysKeepTheirSharedName(t *testing.T) {
+	for _, c := range [][3]string{
+		{`{"hydra:member":[{"price":1}]}`, `{"hydra:member":[{}]}`, "*[].price is missing on v2; it is a number on v1"},
+		{`{"name":"a","größe":1}`, `{"name":"a","größe":"1"}`, "* is a string on v2; it is a number on v1"},
+	} {
+		if got := describe(t, Compare(sum(t, c[0], 1), sum(t, c[1], 1))); got != c[2] {
+			t.Errorf("%s to %s: got %q", c[0], c[1], got)
+		}
+	}
+}
+
+func TestDictionaryIsNoRecord(t *testing.T) {
+	for _, format := range []string{`"label.%c%c":"a",`, `"%c%c":"a",`} {
+		var entries string
+		for i := range 100 {
+			entries += fmt.Sprintf(format, 'a'+i/26, 'a'+i%26)
+		}
+		before := sum(t, `{"texts":{"zz":"a","z:z":"a",`+entries+`"zzz":"a"},"total":1}`, 1)
+		after := sum(t, `{"texts":{`+entries+`"zzz":"a"}}`, 1)
+		if got := describe(t, Compare(before, after)); got != "total is missing on v2; it is a number on v1" {
+			t.Errorf("%s: got %q", format, got)
+		}
+	}
+}
+
 func TestHealthyChanges(t *testing.T) {
 	for name, c := range map[string][2]string{
 		"added and reordered": {`{"id":1,"name":"a"}`, " {\r\n\t\"name\" : \"b\\\"}\" , \"new\" : [ ] , \"id\" : -2.5e3 } "},
@@ -71,6 +128,17 @@ func TestHealthyChanges(t *testing.T) {
 		"IDs as keys":         {`{"stock":{"17":1,"a@example.com":2,"sku-1234":3}}`, `{"stock":{}}`},
 		"names as keys":       {`{"users":{"ann":{"id":1},"bob":{"id":2}}}`, `{"users":{"kim":{"id":3}}}`},
 		"one name as a key":   {`{"score":{"ann":1}}`, `{"score":{"kim":1}}`},
+		"another encoder":     {`{"id":1,"gr\u00f6\u00dfe":"a","a\/b":"c"}`, `{"id":1,"größe":"a","a/b":"c"}`},
+		"counters":            {`{"hits":{"home":9,"faq":2,"imprint":1}}`, `{"hits":{"home":1,"faq":1}}`},
+		"counters by route":   {`{"up":true,"/":9,"GET /cart":2}`, `{"up":true,"/":1}`},
+		"rooms in memory":     {`{"rooms":{"lobby":{},"café":{}}}`, `{"rooms":{"lobby":{}}}`},
+		"a cache in memory":   {`{"cache":{"user:ann":{},"page:home":"a"}}`, `{"cache":{}}`},
+		"users come and go":   {`{"seen":{"ann":"a","bob":"a"}}|{"seen":{"ann":"a","bob":"a","kim":"a","lee":"a","pat":"a"}}`, `{"seen":{"ann":"a"}}`},
+		"host names":          {`{"ok":true,"blue.internal":{}}`, `{"ok":true,"green.internal":{}}`},
+		"process IDs":         {`{"ok":true,"worker-471":{},"pid4711":{}}`, `{"ok":true,"worker-502":{}}`},
+		"dates":               {`[{"name":"a","2026-03-01":1}]`, `[{"name":"a","2026-03-02":1}]`},
+		"hashes":              {`{"ok":true,"3f9a1c":{}}`, `{"ok":true}`},
+		"a build's files":     {`{"main.js":"a","old.css":"b"}`, `{"main.js":"a"}`},
 		"fixed errors":        {`{"error":"a","errors":[{"code":1}],"warnings":["a"]}`, `{"errors":[]}`},
 	} {
 		if got := describe(t, Compare(sum(t, c[0], 1), sum(t, c[1], 1))); got != "" {

@@ -1,0 +1,89 @@
+package shape
+
+import (
+	"math/bits"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/classify"
+)
+
+// A key that the old version always returns is a field, unless its object is a map. A map's keys are
+// data, which a new process may lack. Spelling does not show the difference, so this file also
+// considers the other keys on both versions.
+
+// maxRecordKeys is the size above which an object whose values have one type is a dictionary.
+const maxRecordKeys = 32
+
+var (
+	standardName = regexp.MustCompile(`(?i)(?:iso|sha|rfc|ed)[\d_-]+|@odata`)
+	// dataKey matches a number, a path, an address, a hash, and a word with a serial number.
+	dataKey = regexp.MustCompile(`^\PL*$|(?:^| )/|.@|\d\pL+\d|\d{4}|(?:^|\W|_)\d{3}`)
+)
+
+// isData reports whether an irregular key cannot be the name of a field.
+func isData(key []byte) bool {
+	if len(key) > classify.MaxFieldLen || classify.StaticExtension(string(key)) != "" {
+		return true
+	}
+	return dataKey.Match(key) && dataKey.Match(standardName.ReplaceAll(key, []byte("s")))
+}
+
+// members returns the keys of the objects at a position, apart from those that are only null.
+func (s *Shape) members(parentID uint32) (found []field) {
+	at, exists := s.index[parentID]
+	if !exists {
+		return nil
+	}
+	for _, f := range s.fields[at+1:] {
+		isKey := f.key != anyKey && f.key != itemKey
+		if f.parent == at && isKey && f.valueTypes() != 0 {
+			found = append(found, f)
+		}
+	}
+	return found
+}
+
+// isField reports whether an irregular key, or one in an object that looks like a map, names a field.
+func (s *Shape) isField(f field, other *Shape) bool {
+	parent := s.fields[f.parent]
+	if f.key == anyKey || parent.hasDataKeys || other.find(parent.id).hasDataKeys {
+		return false
+	}
+	before, after := s.members(parent.id), other.members(parent.id)
+	isNewHost := func(m field) bool { return strings.Contains(m.key, ".") && s.find(m.id).types == 0 }
+	if strings.Contains(f.key, ".") && slices.ContainsFunc(after, isNewHost) {
+		return false
+	}
+	var types jsonType
+	var constant, kept int
+	var hasID, hasRegularKey bool
+	for _, m := range before {
+		types |= m.valueTypes()
+		hasID = hasID || m.key == "id"
+		hasRegularKey = hasRegularKey || !m.isIrregular
+		if m.values < parent.objects {
+			continue
+		}
+		constant++
+		if other.find(m.id).types != 0 {
+			kept++
+		}
+	}
+	isDocument, isMixed := f.parent == 0, bits.OnesCount8(uint8(types)) > 1
+	isRecord := parent.key == itemKey || isMixed && (hasRegularKey || isDocument)
+	switch {
+	case f.isIrregular && isRecord:
+		return true
+	case len(before) > maxRecordKeys, len(after) == 0:
+		return false
+	case isDocument && types == stringType, isDocument && len(before) == 1 && !parent.isMap:
+		return 2*constant > len(before)
+	case types == stringType, hasID:
+		return 2*kept >= len(before)
+	case types == numberType && !isDocument: // counters, which start empty
+		return false
+	}
+	return 2*kept > len(before)
+}
