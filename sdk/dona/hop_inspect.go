@@ -77,10 +77,10 @@ func (a *attempt) admitShape() (r inspect.Request) {
 	if !expectsBody(req) || classify.IsStatic(req.URL.Path) || reqkind.IsSocketIO(req.URL) {
 		return r
 	}
-	page := a.hop.page(req)
+	_, operation, query := a.hop.operation(req)
 	r = inspect.Request{
-		Route: classify.Hash(page.Route), Handler: page.Handler,
-		Query: page.Query + classify.Numbers(req.URL.RawQuery), Parameters: classify.Parameters(req.URL.RawQuery),
+		Route: classify.Hash(classify.Route(req.Method, req.URL.Path)), Handler: operation + classify.Handler(query),
+		Query: classify.Query(query) + classify.Numbers(query), Parameters: classify.Parameters(query),
 		Credentials: hasCredentials(req), IsWrite: !reqkind.IsRead(req),
 	}
 	switch site := siteOf(&a.out); {

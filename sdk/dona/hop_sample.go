@@ -28,10 +28,30 @@ func (h *hop) keepOperation(req *http.Request) (_ io.ReadCloser, err error) {
 	return io.NopCloser(bytes.NewReader(h.graphQLBody)), err
 }
 
+// operation identifies a request's GraphQL operation, and returns the rest of its query.
+func (h *hop) operation(req *http.Request) (name string, hash uint32, query string) {
+	if name, hash = graphql.Operation(h.graphQLBody); hash != 0 {
+		return name, hash, req.URL.RawQuery
+	}
+	return graphql.OperationInURL(req)
+}
+
 // handler returns CallSample.handler and CallSample.operation.
+//
+// A page is the sum of the hashes of its query and its handler. For an operation in a URL, the handler
+// cancels the variables in that sum. The query's own hash keeps them, because it is the name under
+// which differences were accepted up to release 0.7.0.
 func (h *hop) handler(req *http.Request) (hash uint32, operation string) {
-	operation, hash = graphql.Operation(h.graphQLBody)
-	return hash + classify.Handler(req.URL.RawQuery), operation
+	operation, hash, rest := h.operation(req)
+	query := req.URL.RawQuery
+	parameters := classify.Handler(query)
+	switch {
+	case rest == query:
+		return hash + parameters, operation
+	case parameters != 0: // accepted names include these too, so the sum must not change
+		return parameters, operation
+	}
+	return hash + classify.Query(rest) - classify.Query(query), operation
 }
 
 // reportUncounted reports an attempt that is evidence about its route, but not part of the statistics.
@@ -80,7 +100,7 @@ func (a *attempt) sample(complete bool) (s report.Sample) {
 	s.Route = classify.Route(a.req.Method, a.req.URL.Path)
 	s.Query = classify.Query(a.req.URL.RawQuery)
 	s.Handler, s.Operation = a.hop.handler(a.req)
-	s.AnonymousRead = a.hop.isAnonymousRead(a.req)
+	s.AnonymousRead = a.hop.isAnonymousRead(a.req) && !a.servesOperation()
 	a.describeHistory(&s)
 	if a.resp != nil {
 		a.describeResponse(&s, complete)
@@ -126,6 +146,19 @@ func redirectOf(req *http.Request, resp *http.Response) (kind donav1.RedirectKin
 func (h *hop) isAnonymousRead(req *http.Request) bool {
 	identified := req.Header.Get("Cookie") != "" || hasCredentials(req)
 	return reqkind.IsRead(req) && h.anonymous() && !identified
+}
+
+// servesOperation reports whether an endpoint has handled a GraphQL operation in a URL, instead of
+// turning its client away. A scanner does not guess those, so they count as they do with POST.
+func (a *attempt) servesOperation() bool {
+	if _, hash, _ := graphql.OperationInURL(a.req); hash == 0 {
+		return false
+	}
+	if a.resp == nil {
+		return true
+	}
+	symptom := classify.Status(a.resp.StatusCode)
+	return symptom != classify.Denied && symptom != classify.Redirect && a.resp.StatusCode != http.StatusTooManyRequests
 }
 
 func hasCredentials(req *http.Request) bool {

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/sdk/dona/internal/graphql"
 	"github.com/dodona-project/dodona/sdk/dona/internal/hash"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
@@ -31,7 +32,8 @@ func (p *pageHistory) of(req *http.Request) *visits.History {
 // uses returns the keys of an attempt's page on a variant.
 func (a *attempt) uses(variant string) (byAll, byClient visits.Use) {
 	h, req := a.hop, a.req
-	byAll = visits.Use{Variant: variant, Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(req.URL.RawQuery)}
+	_, operation, query := graphql.OperationInURL(req)
+	byAll = visits.Use{Variant: variant, Route: classify.Route(req.Method, req.URL.Path), Query: classify.Query(query) + operation}
 	byClient = byAll
 	byClient.Client = h.clientKey(req)
 	return byAll, byClient

@@ -1,6 +1,10 @@
 package graphql
 
-import "testing"
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
 
 func TestOperation(t *testing.T) {
 	for _, c := range []struct {
@@ -20,6 +24,22 @@ func TestOperation(t *testing.T) {
 	} {
 		if name, hash := Operation([]byte(c.body)); name != c.name || (hash != 0) != c.identified {
 			t.Errorf("%s: got %q and %x", c.body, name, hash)
+		}
+	}
+}
+
+func TestOperationInURL(t *testing.T) {
+	for _, c := range []struct{ query, body, others string }{
+		{"query=query+Order%28%24id%3A+Int%29+%7B%0A++a%0A%7D&variables=%7B%22id%22%3A7%7D", `{"operationName":"Order"}`, ""},
+		{"site=a&query=%7B+tags+%7D&page=2", `{ tags }`, "site=a&page=2"},
+		{`extensions={"persistedQuery":{"sha256Hash":"ab12"}}`, `{"extensions":{"persistedQuery":{"sha256Hash":"ab12"}}}`, ""},
+		{"documentId=sha256:ab12", `{"documentId":"sha256:ab12"}`, ""},
+		{"operationName=A&extensions={&query=%zz", `{"operationName":"A"}`, ""},
+		{"query=shoes&variables=1", "", "query=shoes&variables=1"},
+	} {
+		name, hash, others := OperationInURL(httptest.NewRequest(http.MethodGet, "/graphql?"+c.query, nil))
+		if wantName, wantHash := Operation([]byte(c.body)); name != wantName || hash != wantHash || others != c.others {
+			t.Errorf("%s: got %q, %x and %q", c.query, name, hash, others)
 		}
 	}
 }
