@@ -9,9 +9,6 @@ import (
 	"syscall"
 )
 
-// pipeCapacity is the default size of a pipe's buffer.
-const pipeCapacity = 64 << 10
-
 // Drain reads a pipe until its read deadline, and then what is still buffered. Set the deadline
 // once the child has exited, because a descendant may keep the pipe open. Closing the pipe
 // instead, as exec.Cmd.WaitDelay does, loses the last output if the reader is delayed.
@@ -24,7 +21,7 @@ type drainReader struct {
 
 func (r *drainReader) Read(b []byte) (int, error) {
 	n, err := r.pipe.Read(b)
-	if !errors.Is(err, os.ErrDeadlineExceeded) || r.late >= pipeCapacity {
+	if !errors.Is(err, os.ErrDeadlineExceeded) || r.late >= MaxPipeCapacity {
 		return n, err
 	}
 	raw, err := r.pipe.SyscallConn()

@@ -12,7 +12,7 @@ import (
 	"github.com/dodona-project/dodona/internal/uncaught"
 )
 
-// An output passes a command's stdout and stderr on unchanged, and counts the uncaught errors in them.
+// An output copies a command's stdout and stderr, and counts the uncaught errors in them.
 type output struct {
 	*uncaught.Counter
 	readers, writers []*os.File
@@ -53,7 +53,9 @@ func (o *output) forward(destination io.Writer) (*os.File, error) {
 	o.readers, o.writers = append(o.readers, r), append(o.writers, w)
 	both := io.MultiWriter(o.NewStream(), lossyWriter{destination})
 	o.copying.Go(func() {
-		_, _ = io.Copy(both, childproc.Drain(r)) // a terminal reports its end as an error
+		// One read empties the pipe, so it does not end within a line that was written as a whole.
+		buffer := make([]byte, childproc.MaxPipeCapacity)
+		_, _ = io.CopyBuffer(both, childproc.Drain(r), buffer) // a terminal reports its end as an error
 	})
 	return w, nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
+
+	"github.com/dodona-project/dodona/internal/childproc"
 )
 
 // openChannel returns a pseudoterminal for a destination that is a terminal, and otherwise a pipe.
@@ -22,8 +24,20 @@ func openChannel(destination io.Writer) (r, w *os.File, err error) {
 		// The command may become another user, and then open /dev/stderr. The pipe has no name, so only
 		// a process that may inspect this one or the command can reach it.
 		_ = w.Chmod(0o666)
+		enlarge(w)
 	}
 	return r, w, err
+}
+
+// enlarge makes a pipe as large as the system allows. When it is full, Node.js queues its output and
+// discards that on process.exit, and the long lines of several processes get mixed.
+func enlarge(pipe *os.File) {
+	const defaultCapacity = 64 << 10
+	for size := childproc.MaxPipeCapacity; size > defaultCapacity; size /= 2 {
+		if _, err := unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, size); err == nil {
+			return
+		}
+	}
 }
 
 func openTerminalLike(terminal int) (r, w *os.File, err error) {

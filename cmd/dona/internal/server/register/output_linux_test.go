@@ -52,6 +52,35 @@ func TestOneDestinationKeepsTheOrder(t *testing.T) {
 	}
 }
 
+// A stalledWriter accepts nothing until its channel is closed.
+type stalledWriter struct {
+	resume chan struct{}
+	text   []byte
+}
+
+func (w *stalledWriter) Write(p []byte) (int, error) {
+	<-w.resume
+	w.text = append(w.text, p...)
+	return len(p), nil
+}
+
+// Node.js queues what does not fit into a pipe, and process.exit discards that queue.
+func TestLastLinesSurviveABurst(t *testing.T) {
+	const script = `for (let i = 0; i < 6000; i++) console.log("a".repeat(109)); console.log("LAST"); process.exit()`
+	cmd := exec.CommandContext(t.Context(), systest.Tool(t, "node"), "-e", script)
+	destination := &stalledWriter{resume: make(chan struct{})}
+	cmd.Stdout, cmd.Stderr = destination, destination
+	o, err := inspectOutput(cmd, slog.New(slog.DiscardHandler))
+	systest.Must(t, err)
+	systest.Must(t, cmd.Run())
+	systest.Must(t, o.readers[0].SetReadDeadline(time.Now())) // as if close ran first
+	close(destination.resume)
+	o.close(time.Minute)
+	if got := destination.text; len(got) != 6000*110+5 || !bytes.HasSuffix(got, []byte("LAST\n")) {
+		t.Errorf("only %d bytes have arrived", len(got))
+	}
+}
+
 func TestFailingDestinationDoesNotStopTheCommand(t *testing.T) {
 	r, w := io.Pipe()
 	systest.Must(t, r.Close())
