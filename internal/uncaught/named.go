@@ -20,21 +20,39 @@ var (
 	nodeFrame = regexp.MustCompile(`^(?:async )?(?:new )?(?:([^\s(]+)(?: \[as [^\]]*\])? \()?(.+?):(\d+):(\d+)`)
 	javaFrame = regexp.MustCompile(`^(?:[\w.@-]*/)*?([\w$.<>-]+)\(([\w$. -]+)(?::(\d+))?\)`)
 	rubyFrame = regexp.MustCompile("([^\\s\"]+):(\\d+):in [`']([^']+)'(?:: .* \\(([A-Z][\\w:]*)\\)$)?")
+	// templateFrame matches a frame of a Rails view, which has no method.
+	templateFrame = regexp.MustCompile(`(?:^|\s)(\S+\.(?:erb|haml|slim|jbuilder|builder)):(\d+)(?:$|")`)
+	// sourceLine matches the code that Rails and Bun quote.
+	sourceLine = regexp.MustCompile(`^ *\d+ \| |   \d+: `)
 )
 
+// readNamed reports whether a line is a frame, also of something that is no error.
 func (s *scanner) readNamed(line string) bool {
-	if _, call, found := cutAny(line, "\tat ", "    at "); found {
+	if prefix, call, found := cutAny(line, "\tat ", "    at "); found {
 		if m := nodeFrame.FindStringSubmatch(call); m != nil {
-			return s.addFrame(named, newNodeFrame(m[2], m[3], m[4], m[1]))
+			s.inferNodeHeading(prefix)
+			s.addFrame(named, newNodeFrame(m[2], m[3], m[4], m[1]))
+			return true
 		}
 		if m := javaFrame.FindStringSubmatch(call); m != nil {
+			s.inferJavaHeading(prefix)
 			return s.addFrame(named, newJavaFrame(m[2], m[3], m[1]))
+		}
+		if strings.Contains(call, "<anonymous>") { // the first frame may have no file
+			s.inferNodeHeading(prefix)
 		}
 		return s.language == named
 	}
-	if strings.Contains(line, ":in ") && !strings.Contains(line, "↳") { // Rails marks the caller of a query with that arrow
+	isQueryCaller := strings.Contains(line, "↳") // Rails marks it with that arrow
+	if strings.Contains(line, ":in ") && !isQueryCaller {
 		if m := rubyFrame.FindStringSubmatch(line); m != nil {
 			return s.addRubyFrame(newRubyFrame(m[1], m[2], m[3]), m[4])
+		}
+	}
+	if strings.Contains(line, "views/") && !isQueryCaller {
+		if m := templateFrame.FindStringSubmatch(line); m != nil {
+			// Any frame with a method takes precedence, because accepted IDs are based on those.
+			return s.addFrame(named, newFrame(m[1], m[2], "", ofRuntime))
 		}
 	}
 	s.readHeading(line)
@@ -46,6 +64,7 @@ func (s *scanner) addRubyFrame(f frame, errorType string) bool {
 	if errorType != "" {
 		s.heading = heading{language: named, errorType: errorType}
 	}
+	s.inferRubyHeading()
 	if !s.addFrame(named, f) {
 		return false
 	}
@@ -56,7 +75,7 @@ func (s *scanner) addRubyFrame(f frame, errorType string) bool {
 }
 
 func (s *scanner) readHeading(line string) {
-	if !containsAny(line, "Error", "Exception", "Throwable", "::", "Warning: ", "Trace") {
+	if !containsAny(line, "Error", "Exception", "Throwable", "::", "Warning: ", "Trace") || sourceLine.MatchString(line) {
 		return
 	}
 	m := errorName.FindStringSubmatch(line)
@@ -68,6 +87,7 @@ func (s *scanner) readHeading(line string) {
 		s.heading = heading{language: named, isChained: true}
 	case m != nil:
 		s.heading = heading{language: named, errorType: m[1], isChained: strings.Contains(line, "Caused by: ")}
+		s.heading.isAborted = namesAbortedRequest(line)
 	case notAnError.MatchString(line):
 		s.heading = heading{}
 		s.finish()

@@ -31,7 +31,13 @@ func (s *scanner) readPHP(line string) bool {
 		}
 	}
 	state := &s.php
-	if s.language != php || state.hasEnded {
+	if s.language != php {
+		return false
+	}
+	if state.hasEnded {
+		if phpFrame.MatchString(line) { // the latest heading was that of a following error
+			s.heading = heading{}
+		}
 		return false
 	}
 	if m := phpFrame.FindStringSubmatch(line); m != nil {
@@ -57,10 +63,6 @@ func (s *scanner) endPHPFrame(function string) {
 	if s.php.path == "" {
 		return
 	}
-	o := ofApplication
-	if strings.Contains(s.php.path, "/vendor/") {
-		o = ofLibrary
-	}
 	// The names of closures and anonymous classes can contain a path.
 	if before, _, found := strings.Cut(function, "{closure"); found {
 		function = before + "closure"
@@ -68,10 +70,17 @@ func (s *scanner) endPHPFrame(function string) {
 	if strings.Contains(function, "@anonymous") {
 		function = function[strings.LastIndexAny(function, ">:")+1:]
 	}
-	f := newFrame(s.php.path, s.php.line, function, o)
+	f := newFrame(s.php.path, s.php.line, function, phpOwner(s.php.path))
 	f.function = unqualifiedClass(function)
 	s.trace.addOuter(f)
 	s.php.path = ""
+}
+
+func phpOwner(path string) owner {
+	if strings.Contains(path, "/vendor/") {
+		return ofLibrary
+	}
+	return ofApplication
 }
 
 func unqualifiedClass(function string) string { return function[strings.LastIndex(function, `\`)+1:] }

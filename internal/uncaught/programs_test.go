@@ -36,6 +36,14 @@ import { readFileSync } from 'node:fs'
 async function FUNCTION() { await 1; readFileSync(process.env.SECRET) }
 console.trace('no error')
 await FUNCTION()`, "Error at shop.mjs:3 in total"},
+	{"node", "named.js", `
+class OutOfStock extends Error { name = 'OutOfStock' }
+function FUNCTION() { throw new OutOfStock('planted') }
+FUNCTION()`, "OutOfStock at named.js:3 in total"},
+	{"node", "lowercase.js", `
+class Rejected extends Error { name = 'error' }
+function FUNCTION() { throw new Rejected(process.env.SECRET) }
+try { FUNCTION() } catch (e) { console.error(e.stack) }`, "Error at lowercase.js:3 in total"},
 	{"php -d log_errors=1 -d display_errors=0", "shop.php", `<?php
 namespace App\notes;
 class Cart { function FUNCTION($password) { throw new \LogicException($password); } }

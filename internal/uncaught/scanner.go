@@ -41,6 +41,8 @@ type scanner struct {
 	python  pythonState
 	php     phpState
 	callee  string // the line before, which has the function of a Go frame
+
+	recent []string // at most maxGap lines since the latest frame
 }
 
 // write takes the next bytes of the stream.
@@ -63,7 +65,7 @@ func (s *scanner) skip() { *s = scanner{found: s.found, skips: true} }
 
 // idle counts the latest trace, unless its type is still to come.
 func (s *scanner) idle() {
-	s.heading = heading{}
+	s.heading, s.recent = heading{}, nil
 	if s.language != python || !s.python.inFrames {
 		s.finish()
 	}
@@ -81,8 +83,11 @@ func (s *scanner) readPhysical(line string) {
 	if strings.Contains(line, "\x1b") {
 		line = color.ReplaceAllString(line, "")
 	}
+	if s.readStructured(line) {
+		return
+	}
 	first, _, hasEscapes := strings.Cut(line, `\n`)
-	hasTrace := hasEscapes && containsAny(line, `\n    at `, `\n\tat `, `\n  File `, `\n#0 `, `.go:`, `.rb:`)
+	hasTrace := hasEscapes && containsAny(line, `\n    at `, `\n\tat `, `\n  File `, `\n#0 `, `.go:`, `.rb:`, `.erb:`, `\n      at `)
 	if !hasTrace {
 		s.read(line)
 		return
@@ -100,8 +105,11 @@ func (s *scanner) read(line string) {
 	s.heading.age++
 	switch {
 	case s.readPython(line), s.readPHP(line), s.readGo(line), s.readNamed(line):
-		s.gap = 0
-	case s.gap > maxGap:
+		s.gap, s.recent = 0, s.recent[:0]
+	default:
+		s.recent = append(s.recent[max(0, len(s.recent)+1-maxGap):], line)
+	}
+	if s.gap > maxGap {
 		s.finish()
 	}
 	s.callee = line
@@ -112,7 +120,7 @@ func (s *scanner) begin(l language, isChained bool) {
 	if !isChained || s.language != l {
 		s.finish()
 	}
-	s.language, s.trace.isFirst = l, true
+	s.language, s.trace.isFirst, s.trace.hasOwnFrame = l, true, false
 	s.heading = heading{}
 }
 
@@ -133,17 +141,25 @@ func (s *scanner) finish() {
 type heading struct {
 	language  language
 	errorType string // empty = that of the chain so far
+	shownType string
 	isChained bool
-	age       int // in lines
+	isAborted bool // the client has cancelled its request
+	age       int  // in lines
+}
+
+func (s *scanner) hasHeading(l language) bool {
+	return s.heading.language == l && s.heading.age <= maxGap
 }
 
 // addFrame adds a frame to the trace that the latest heading starts, or else to the current one.
 func (s *scanner) addFrame(l language, f frame) bool {
-	if h := s.heading; h.language == l && h.age <= maxGap {
+	if h := s.heading; s.hasHeading(l) {
 		s.begin(l, h.isChained)
 		s.trace.setType(cmp.Or(h.errorType, s.trace.errorType))
+		s.trace.shownType = h.shownType
+		s.trace.disconnect.byClient = s.trace.disconnect.byClient || h.isAborted
 	}
-	s.heading = heading{}
+	s.heading, s.recent = heading{}, s.recent[:0]
 	if s.language != l {
 		return false
 	}

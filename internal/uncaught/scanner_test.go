@@ -51,6 +51,11 @@ var wrappers = map[string]func(string) string{
 	},
 }
 
+const pythonReset = `Traceback (most recent call last):
+  File "/srv/a.py", line 1, in rates
+  File "/usr/lib/python3.12/socket.py", line 720, in readinto
+ConnectionResetError: [Errno 104] Connection reset by peer`
+
 // frameworkOutput has traces as servers print them.
 var frameworkOutput = map[string]struct{ output, want string }{
 	"Django": {`Internal Server Error: /planted
@@ -113,13 +118,50 @@ net/http.HandlerFunc.ServeHTTP(0x0, {0x7, 0xc}, 0x0)
 	/usr/local/go/src/net/http/server.go:2294 +0x29`, "panic at cart.go:14 in cart.(*Cart).Total"},
 	"Gin": {"[Recovery] panic recovered:\nplanted\n/usr/local/go/src/runtime/panic.go:262 (0x47)\n\tpanicmem: panic(memoryError)\n/src/main.go:9 (0x71)\n\tshow: c.Next()",
 		"panic at main.go:9"},
+	"node-postgres": {"error: column \"planted\" does not exist\n    at /srv/node_modules/pg/lib/client.js:694:17\n    at async listPrices (/srv/pg.js:7:30) {\n  severity: 'ERROR'\n}",
+		"Error at pg.js:7 in listPrices"},
+	"pino": {`{"level":50,"err":{"type":"DatabaseError","stack":"error: planted\n    at async listPrices (/srv/pg.js:7:30)","name":"error"}}`,
+		"Error at pg.js:7 in listPrices"},
+	"Bun": {"1 | class A extends Error\n    ^\nerror: planted\n   severity: \"ERROR\",\n\n      at reserve (/srv/plain.js:1:31)\n      at loadAndEvaluateModule (2:1)",
+		"Error at plain.js:1 in reserve"},
+	"a name in a message": {"Sold: planted\nJohnSmith: planted\n    at Array.map (<anonymous>)\n    at sell (/srv/a.js:2:27)", "Error at a.js:2 in sell"},
+	"a property with a trace": {"Error\n    at Query.run (/srv/node_modules/sequelize/query.js:50:25)\n    at save (/srv/a.js:1:1) {\n  parent: error: planted\n      at Parser.parse (/srv/node_modules/pg-protocol/parser.js:287:98)\n}",
+		"Error at a.js:1 in save"},
+	"any Java class": {"Exception in thread \"main\" com.shop.Shop$OutOfStock\n\tat com.shop.Shop.reserve(Shop.java:3)",
+		"com.shop.Shop$OutOfStock at Shop.java:3 in Shop.reserve"},
+	"any class in Rails": {"[7840] OutOfStock (planted):\n[7840]   \n[7840] app/app.rb:4:in `buy'", "OutOfStock at app.rb:4 in buy"},
+	"a view in Rails": {"[86d2] ActionView::Template::Error (planted):\n[86d2]     2: <%= Post::KINDS\n[86d2]   \n[86d2] app/views/posts/index.html.erb:1",
+		"ActionView::Template::Error at index.html.erb:1"},
+	"Monolog's JSON": {`{"message":"planted","context":{"exception":{"class":"App\\Denied","message":"planted","code":0,"file":"/srv/vendor/a.php:4","trace":["/srv/Cart.php:6"]}},"level":500}`,
+		`App\Denied at Cart.php:6`},
+	"structlog's JSON": {`{"event": "planted", "exception": [{"exc_type": "KeyError", "is_cause": false, "frames": [{"filename": "/srv/a.py", "lineno": 10, "name": "show", "locals": {}}]}, {"exc_type": "ValueError", "frames": []}]}`,
+		"KeyError at a.py:10 in show"},
+	"Rich": {`╭─ Traceback (most recent call last) ─╮
+│ /srv/a_long_directory_name/shop/vie │
+│ ws.py:8 in show                     │
+│                                     │
+│ ❱  8 │   int("planted.py:1 in a")   │
+│ /srv/site-packages/flask/a.py:9 in  │
+│ dispatch                            │
+╰─────────────────────────────────────╯
+ValueError: planted`, "ValueError at views.py:8 in show"},
+	"a fault after a reset": {pythonReset + "\n\nDuring handling of the above exception, another exception occurred:\n\n" +
+		"Traceback (most recent call last):\n  File \"/srv/a.py\", line 3, in rates\nAttributeError: planted", "AttributeError at a.py:3 in rates"},
+	"a server that resets": {strings.Replace(pythonReset, "socket.py", "urllib/request.py", 1), "ConnectionResetError at a.py:1 in rates"},
 
-	"a client that leaves": {"Traceback (most recent call last):\n  File \"/srv/a.py\", line 1, in f\nBrokenPipeError: [Errno 32]", ""},
-	"a cut trace":          {"Traceback (most recent call last):\n  File \"/srv/a.py\", line 1, in f", ""},
-	"a handled error":      {"ERROR Error: wrong password\nPHP Warning:  Undefined variable in /srv/a.php on line 3\npanic: only a word", ""},
-	"a deprecation":        {"Error: handled\n(node:7) [DEP0005] DeprecationWarning: Buffer()\n    at load (/srv/a.js:1:1)", ""},
-	"a query's caller":     {"Redis::TimeoutError (retrying)\n  User Load (0.3ms)\n  ↳ app/models/user.rb:5:in 'find'", ""},
-	"a thread dump":        {"\"main\" #1 prio=5\n\tat com.example.Cart.save(Cart.java:31)\ngoroutine 1 [running]:\nmain.main()\n\t/src/main.go:3 +0x1", ""},
+	"wsgiref after a reset": {pythonReset + "\n\nDuring handling of the above exception, another exception occurred:\n\n" +
+		"Traceback (most recent call last):\n  File \"/usr/lib/python3.9/wsgiref/simple_server.py\", line 35, in close\nAttributeError: planted", ""},
+	"a cancelled upload":       {"BadRequestError: request aborted\n    at IncomingMessage.onAborted (/srv/bundle.js:245:10)", ""},
+	"a cancelled stream":       {"Error: aborted\n    at abortIncoming (node:_http_server:796:17)", ""},
+	"a deprecation in Symfony": {`{"context":{"exception":{"class":"ErrorException","message":"a","code":0,"file":"/srv/a.php:5"}},"level":200}`, ""},
+	"a warning of two lines":   {"error: handled\nWarning: no key\nSee: the manual\n    at List (/srv/a.js:1:1)\n    at App (/srv/a.js:2:1)", ""},
+	"console.trace in Bun":     {"here\n      at load (/srv/a.js:1:26)", ""},
+	"a client that leaves":     {"Traceback (most recent call last):\n  File \"/srv/a.py\", line 1, in f\nBrokenPipeError: [Errno 32]", ""},
+	"a cut trace":              {"Traceback (most recent call last):\n  File \"/srv/a.py\", line 1, in f", ""},
+	"a handled error":          {"ERROR Error: wrong password\nPHP Warning:  Undefined variable in /srv/a.php on line 3\npanic: only a word", ""},
+	"a deprecation":            {"Error: handled\n(node:7) [DEP0005] DeprecationWarning: Buffer()\n    at load (/srv/a.js:1:1)", ""},
+	"a query's caller":         {"Redis::TimeoutError (retrying)\n  User Load (0.3ms)\n  ↳ app/models/user.rb:5:in 'find'", ""},
+	"a thread dump":            {"\"main\" #1 prio=5\n\tat com.example.Cart.save(Cart.java:31)\ngoroutine 1 [running]:\nmain.main()\n\t/src/main.go:3 +0x1", ""},
 }
 
 func TestFrameworks(t *testing.T) {

@@ -1,6 +1,7 @@
 package uncaught
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -22,6 +23,7 @@ const (
 // A frame is one entry of a stack trace. Only its file is always known.
 type frame struct {
 	file, line, function string
+	path                 string
 	owner                owner
 	key                  string // what identifies it in every version
 }
@@ -29,7 +31,7 @@ type frame struct {
 // newFrame returns a frame that its file's name and its function identify.
 func newFrame(path, line, function string, o owner) frame {
 	file := path[strings.LastIndexAny(path, `/\`)+1:]
-	return frame{file: file, line: line, function: function, owner: o, key: stableWords(file) + " " + stableWords(function)}
+	return frame{path: path, file: file, line: line, function: function, owner: o, key: stableWords(file) + " " + stableWords(function)}
 }
 
 var (
@@ -47,25 +49,23 @@ type trace struct {
 	errorType string
 	place     frame // the innermost one with the highest owner, in the last error that has one
 	isFirst   bool  // the current error of the chain has not set the place yet
-	isIgnored bool
-}
 
-// disconnects are the errors that a client causes by closing its connection.
-var disconnects = []string{
-	"BrokenPipeError", "ConnectionResetError", "ConnectionAbortedError", "ClientDisconnect", "ClientDisconnected",
-	"ClientAbortException", "EofException", "EPIPE", "ECONNRESET",
+	shownType   string // replaces errorType, except in the ID
+	hasOwnFrame bool   // the current error of the chain has a frame of the application
+	disconnect  disconnect
 }
 
 // setType names the current error of the chain.
 func (t *trace) setType(name string) {
 	t.errorType = name
-	t.isIgnored = t.isIgnored || slices.Contains(disconnects, unqualified(name))
+	t.disconnect.noteType(unqualified(name))
 }
 
 func unqualified(name string) string { return name[strings.LastIndexAny(name, `.:\`)+1:] }
 
 // addOuter adds a frame that has called the earlier ones.
 func (t *trace) addOuter(f frame) {
+	t.disconnect.noteFrame(f)
 	if f.owner > t.place.owner || t.isFirst && f.owner == t.place.owner {
 		t.place, t.isFirst = f, false
 	}
@@ -73,6 +73,8 @@ func (t *trace) addOuter(f frame) {
 
 // addInner adds a frame that the earlier ones have called.
 func (t *trace) addInner(f frame) {
+	t.disconnect.noteFrame(f)
+	t.hasOwnFrame = t.hasOwnFrame || f.owner == ofApplication
 	if f.owner >= t.place.owner {
 		t.place = f
 	}
@@ -96,9 +98,9 @@ func (t *trace) result() *donav1.UncaughtError {
 	}
 	e := &donav1.UncaughtError{
 		Id:   fmt.Sprintf("%08x", classify.Hash(unqualified(t.errorType)+" "+t.place.key)),
-		Type: last(t.errorType), Place: place, Count: 1,
+		Type: last(cmp.Or(t.shownType, t.errorType)), Place: place, Count: 1,
 	}
-	if t.isIgnored || !IsValid(e) {
+	if t.disconnect.excuses(t.place) || !IsValid(e) {
 		return nil
 	}
 	return e

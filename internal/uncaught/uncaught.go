@@ -1,5 +1,5 @@
 // Package uncaught counts the uncaught errors in an application's output. It recognizes the stack
-// traces of Python, Node.js, PHP, Ruby, Java and Go, and keeps only an error's type and place,
+// traces of Python, Node.js, Bun, PHP, Ruby, Java and Go, and keeps only an error's type and place,
 // because a message can contain passwords or personal data.
 package uncaught
 
