@@ -29,6 +29,11 @@ type Page struct {
 	Query, Handler uint32
 }
 
+// is compares pages as the hosts do. The variables of a GraphQL operation in a URL cancel out in the sum.
+func (p Page) is(other Page) bool {
+	return p.Route == other.Route && p.Query+p.Handler == other.Query+other.Handler
+}
+
 // Accepted reports whether a list of differences covers a symptom of the page.
 func (p Page) Accepted(differences []string, s classify.Symptom) bool {
 	return classify.CoversSample(differences, s, &donav1.CallSample{Route: p.Route, Query: p.Query, Handler: p.Handler})
@@ -80,7 +85,7 @@ func (f *Failures) Note(outcome Failure) {
 			continue
 		}
 		own++
-		if other.Page == outcome.Page || own >= maxClientFailures {
+		if other.Page.is(outcome.Page) || own >= maxClientFailures {
 			f.latest = slices.Delete(f.latest, i, i+1)
 		}
 	}
@@ -160,11 +165,11 @@ func (f *Failures) Take(tests []*donav1.RouteTest, client uint32, variant string
 			continue
 		case failure.Retried, now.Sub(failure.At) > retryTime:
 			continue
-		case failure.Page != page && failure.Referrer != page:
+		case !failure.Page.is(page) && failure.Referrer != page:
 			continue
 		}
 		if t := f.testOf(tests, *failure, now); t != nil {
-			failure.Retried, failure.Referrer = failure.Page == page, Page{}
+			failure.Retried, failure.Referrer = failure.Page.is(page), Page{}
 			return t, failure.Retried
 		}
 	}
