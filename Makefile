@@ -191,11 +191,11 @@ test-setup: dist-quick ## follow docs/guides/website.md with the deb, systemd an
 	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
 .PHONY: test-sites
-test-sites: ## test the proxy with Socket.IO clients, a certificate renewal and Verdaccio, in real time
-	@.ci/install node npm pebble
+test-sites: ## test the proxy with Socket.IO clients, a certificate renewal, Verdaccio, GraphQL clients and small teams, in real time
+	@.ci/install gunicorn node npm pebble python3-django
 	npm install --ignore-scripts --no-fund --no-audit --no-package-lock --loglevel=error --prefix cmd/dona/internal/server/proxy/testdata/socketio
 	DONA_TEST_SITES=1 $(GO) test -count=1 -v ./cmd/dona/internal/server/proxy -run 'TestSocketIO|TestCertificateRenewal'
-	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 30m ./cmd/internal/systest/verdict -run TestRegistry
+	DONA_TEST_SITES=1 $(GO) test -count=1 -v -timeout 45m -parallel 1 ./cmd/internal/systest/verdict -run 'TestRegistry|TestSmallTeams|TestGraphQLClients'
 
 .PHONY: test-apps
 test-apps: ## release real applications, with and without mistakes; resumes; accepts TESTS, RUN and PARALLEL; requires Linux and micromamba

@@ -72,7 +72,7 @@ func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Find
 		highest = Suspected
 	}
 	theirs, everyones := h.lockedOut(r.usual.of(at).rate(s), l.Regressed)
-	if lockout := x.of(theirs, highest); lockout.Level > max(f.Level, Unsettled) {
+	if lockout := x.of(theirs, highest); lockout.Level > f.Level {
 		n := everyones.counts()
 		lockout.Failed, lockout.Worked, lockout.byPage = n.Failed, n.Worked, everyones.failuresByPage()
 		return lockout

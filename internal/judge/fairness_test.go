@@ -108,12 +108,14 @@ func TestOthersDoNotEraseALockout(t *testing.T) {
 }
 
 func TestClientThatWasAlwaysRefusedIsNoLockout(t *testing.T) {
+	// Before a release, the client z has had another hash, y.
 	for name, c := range map[string]struct {
 		before       string
 		proxyHistory bool
 	}{
-		"its share is usual":         {"z:old:401 a:old:200 b:old:200 c:old:200 d:old:200", false},
-		"it has never worked for it": {"z:old:401" + strings.Repeat(" a:old:200", 20), true},
+		"the old version has just refused it": {strings.Repeat("a:old:200 ", 20) + "z:old:401", false},
+		"its share is usual":                  {"y:old:401 a:old:200 b:old:200 c:old:200 d:old:200", false},
+		"it has never worked for it":          {"y:old:401" + strings.Repeat(" a:old:200", 20), true},
 	} {
 		s := newSite(1)
 		s.play(10, c.before)

@@ -12,8 +12,9 @@ import (
 const (
 	// lockoutSeconds is how long after its latest failure a client still counts as failing.
 	lockoutSeconds = 15 * 60
-	// maxRegressed limits OutcomeLog.regressed.
-	maxRegressed = 32
+	// These limit OutcomeLog.regressed and ReleaseOutcomes.failing_on_old.
+	maxRegressed    = 32
+	maxFailingOnOld = 64
 )
 
 // A streak is an established client's failures on a page, since its latest success there.
@@ -52,23 +53,36 @@ func streaks(entries []entry, failed func(entry) bool) map[use]streak {
 // unresolved returns the streaks that keep a log open, however many others succeed.
 func (l *log) unresolved() map[use]streak { return streaks(l.entries(), entry.failed) }
 
-// noteRegression remembers a failing client, unless the proxy knows that the page has worked on the old
-// version only for others.
-func (l *log) noteRegression(o Outcome, client uint32) {
-	onlyForOthers := o.Sample.GetWorksOnStable() && !o.Sample.GetWorkedForClient()
-	if !onlyForOthers && !slices.Contains(l.Regressed, client) {
-		l.Regressed = append(l.Regressed[max(0, len(l.Regressed)+1-maxRegressed):], client)
+// noteOldResult remembers the clients that the old version is failing as well.
+func (r *Record) noteOldResult(e entry) {
+	if !e.is(returning) {
+		return
 	}
+	keys := []uint32{e.person, e.person ^ e.page}
+	failing := slices.DeleteFunc(r.stored.FailingOnOld, func(key uint32) bool { return slices.Contains(keys, key) })
+	if e.symptom < classify.Slow {
+		failing = append(failing[max(0, len(failing)+len(keys)-maxFailingOnOld):], keys...)
+	}
+	r.stored.FailingOnOld = failing
+}
+
+// noteRegression remembers a failing client, unless it is likely to have failed on the old version too. A
+// forgotten tab with an expired token has, and the proxy knows that the page worked only for others.
+func (r *Record) noteRegression(l *log, o Outcome, e entry) {
+	failedOnOld := slices.Contains(r.stored.FailingOnOld, e.person) || slices.Contains(r.stored.FailingOnOld, e.person^e.page)
+	onlyForOthers := o.Sample.GetWorksOnStable() && !o.Sample.GetWorkedForClient()
+	usualRefusal := isRefusal(e.symptom) && r.usual.of(o.page()).count(e.symptom) > 0
+	l.Regressed = slices.DeleteFunc(l.Regressed, func(client uint32) bool { return client == e.person })
+	if failedOnOld || onlyForOthers && usualRefusal {
+		return
+	}
+	l.Regressed = append(l.Regressed[max(0, len(l.Regressed)+1-maxRegressed):], e.person)
 }
 
 // lockedOut returns the outcomes of the clients that keep failing, and all outcomes since the first of
-// those. It leaves out what the old version's usual rate explains, such as a forgotten tab with an
-// expired token.
+// those. Both are empty if the old version's usual rate explains the failures.
 func (h history) lockedOut(usualRate float64, regressed []uint32) (theirs, everyones history) {
-	all := streaks(h.entries, func(e entry) bool {
-		mayBeHabit := isRefusal(h.symptom) && usualRate > 0 && !slices.Contains(regressed, e.person)
-		return e.symptom == h.symptom && !mayBeHabit
-	})
+	all := streaks(h.entries, func(e entry) bool { return e.symptom == h.symptom && slices.Contains(regressed, e.person) })
 	isTheirs := func(e entry) bool {
 		s := all[e.use()]
 		return s.lasting() && e.second >= s.first

@@ -127,6 +127,9 @@ func (r *Record) Add(o Outcome) (note Note) {
 	if o.rejectsScanner() && !e.is(fromTest) {
 		return note
 	}
+	if o.Old && !e.is(fromTest) {
+		r.noteOldResult(e)
+	}
 	if l := r.logOf(page.wholeRoute()); l != nil && e.failed() {
 		note.Repeated = o.Symptom != classify.Slow && l.repeats(e)
 	}
@@ -273,7 +276,7 @@ func (r *Record) addToLog(s scope, o Outcome, e entry) {
 	}
 	if e.failed() {
 		l.noteFailure(o)
-		l.noteRegression(o, e.person)
+		r.noteRegression(l, o, e)
 	} else if l.settled() {
 		r.closeLog(l)
 	}

@@ -92,8 +92,9 @@ type ReleaseOutcomes struct {
 	Newcomers        []uint32                `protobuf:"fixed32,12,rep,packed,name=newcomers,proto3" json:"newcomers,omitempty"`                           // the latest visitors that are known to be new
 	OldClients       []uint32                `protobuf:"fixed32,13,rep,packed,name=old_clients,json=oldClients,proto3" json:"old_clients,omitempty"`       // the first two of the earlier variants, from callers up to 0.6.0
 	CallsWithoutUnit uint32                  `protobuf:"varint,14,opt,name=calls_without_unit,json=callsWithoutUnit,proto3" json:"calls_without_unit,omitempty"`
-	Restored         bool                    `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"` // a rollback has given the variant its traffic back
-	Before           []byte                  `protobuf:"bytes,16,opt,name=before,proto3" json:"before,omitempty"`      // then, a table of its responses before it was replaced
+	Restored         bool                    `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`                                       // a rollback has given the variant its traffic back
+	Before           []byte                  `protobuf:"bytes,16,opt,name=before,proto3" json:"before,omitempty"`                                            // then, a table of its responses before it was replaced
+	FailingOnOld     []uint32                `protobuf:"fixed32,17,rep,packed,name=failing_on_old,json=failingOnOld,proto3" json:"failing_on_old,omitempty"` // hashes of the clients whose latest response there was an error, with and without its page
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -240,6 +241,13 @@ func (x *ReleaseOutcomes) GetBefore() []byte {
 	return nil
 }
 
+func (x *ReleaseOutcomes) GetFailingOnOld() []uint32 {
+	if x != nil {
+		return x.FailingOnOld
+	}
+	return nil
+}
+
 // The latest outcomes of a page, a route or the service, since it had a symptom on the new version.
 type OutcomeLog struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -257,7 +265,7 @@ type OutcomeLog struct {
 	ShapeId       uint32            `protobuf:"fixed32,11,opt,name=shape_id,json=shapeId,proto3" json:"shape_id,omitempty"`
 	Shapes        []*v1.ShapeChange `protobuf:"bytes,12,rep,name=shapes,proto3" json:"shapes,omitempty"` // that change, and the others of its latest response
 	UsualRate     float32           `protobuf:"fixed32,13,opt,name=usual_rate,json=usualRate,proto3" json:"usual_rate,omitempty"`
-	Regressed     []uint32          `protobuf:"fixed32,14,rep,packed,name=regressed,proto3" json:"regressed,omitempty"` // the latest clients that failed on a page that had worked for them
+	Regressed     []uint32          `protobuf:"fixed32,14,rep,packed,name=regressed,proto3" json:"regressed,omitempty"` // the latest clients that have failed here, and may have done better on the old version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -809,7 +817,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x17state/v1/outcomes.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"W\n" +
 	"\bOutcomes\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\fR\x05usual\x125\n" +
-	"\breleases\x18\x02 \x03(\v2\x19.state.v1.ReleaseOutcomesR\breleases\"\x99\x04\n" +
+	"\breleases\x18\x02 \x03(\v2\x19.state.v1.ReleaseOutcomesR\breleases\"\xbf\x04\n" +
 	"\x0fReleaseOutcomes\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x18\n" +
@@ -829,7 +837,8 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"oldClients\x12,\n" +
 	"\x12calls_without_unit\x18\x0e \x01(\rR\x10callsWithoutUnit\x12\x1a\n" +
 	"\brestored\x18\x0f \x01(\bR\brestored\x12\x16\n" +
-	"\x06before\x18\x10 \x01(\fR\x06before\"\xa3\x03\n" +
+	"\x06before\x18\x10 \x01(\fR\x06before\x12$\n" +
+	"\x0efailing_on_old\x18\x11 \x03(\aR\ffailingOnOld\"\xa3\x03\n" +
 	"\n" +
 	"OutcomeLog\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +

@@ -74,6 +74,9 @@ func (s *setupSite) expectResult(pattern string) {
 
 func TestGraphQLClients(t *testing.T) {
 	systest.Long(t)
+	if os.Getenv("DONA_TEST_SITES") == "" {
+		t.Skip("takes ten minutes; run make test-sites")
+	}
 	dir := nodePackages(t, "graphql")
 	c := systest.New(t, systest.Programs(t)).StartCluster("", "host")
 	const promoted, named = "PROMOTED", "ROLLED_BACK.*ListG.*returned GraphQL errors"

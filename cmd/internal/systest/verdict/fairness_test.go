@@ -28,6 +28,9 @@ const releaseTime = 10 * time.Minute
 // The scenarios spend their time waiting for the default steps, so all run concurrently.
 func TestSmallTeamsGetAFairVerdict(t *testing.T) {
 	systest.Long(t)
+	if os.Getenv("DONA_TEST_SITES") == "" {
+		t.Skip("takes ten minutes; run make test-sites")
+	}
 	if exec.Command(python, "-c", "import django").Run() != nil {
 		t.Skip("missing tool: python3-django")
 	}
@@ -44,6 +47,7 @@ func TestSmallTeamsGetAFairVerdict(t *testing.T) {
 	}
 	var running sync.WaitGroup
 	for _, s := range notes.startSites(t, slices.Sorted(maps.Keys(scenarios))...) {
+		time.Sleep(5 * time.Second) // a small machine cannot start all applications together
 		running.Go(func() {
 			t.Run(s.name, func(t *testing.T) {
 				s.t = t
@@ -60,6 +64,7 @@ func (m *team) begin(users int) {
 	m.work(users)
 	m.awaitMore("saves on v1", &m.saved, 6*users)
 	m.release()
+	systest.UntilWithin(m.t, releaseTime, "the first step", func() bool { return strings.Contains(m.watch.Output(), "step 1/4") })
 }
 
 // promote also begins the later part of the scenario, once every user has loaded a page of v2.
