@@ -31,3 +31,17 @@ func TestQuietServiceFitsInHelmsTimeout(t *testing.T) {
 	quiet.release = named("always 404")
 	quiet.run(t, func(_ *testing.T, s *simulation) { s.expect(5*time.Minute, rolledBack, "returned 404") })
 }
+
+// With dodona/skip-canary, dona-kube names the new version as the stable one.
+func TestRoutesAreWatchedAfterASkippedCanary(t *testing.T) {
+	c := scenario{trace: steady, release: team(6, 6, func(*exchange) {}), rate: 1, begin: joinedUpdate}
+	c.run(t, func(t *testing.T, s *simulation) {
+		skip := &donav1.SyncVariantsRequest{Source: "kube", Service: web, Stable: &donav1.SyncedVariant{Name: canary}}
+		_, err := s.rollouts.SyncVariants(t.Context(), "kube", skip, func(store.Tx) error { return nil })
+		must(t, err)
+		s.expect(time.Second, promoted, "without a canary")
+		s.release.respond = onCanary(func(x *exchange) { x.failIf(x.path == "/board") })
+		s.sendTraffic(3*time.Minute, always)
+		s.expectWarning("GET /board keeps failing on v2")
+	})
+}
