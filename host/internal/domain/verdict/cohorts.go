@@ -61,7 +61,9 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	inDoubt := a.Recurring && (a.Concern == comparison.Likely || last.GetNumber() < maxDoubtDraws)
 	testWithheld := in.ControlSplit && a.Corroborated
 	unsettled := inDoubt || a.Untestable || testWithheld
-	unsettled = unsettled || in.keepsFailingUsers()
+	// Tests and copies come first, because they move only the clients that fail.
+	stillHeld := in.keepsFailingUsers() && in.Now.Sub(in.StepStarted) >= in.Plan.evidenceWait()
+	unsettled = unsettled || stillHeld
 	noProgress := lacking > 0 && next.Compared == last.GetCompared() && last.GetCheckedMs() >= units.ToMS(in.StepStarted)
 	oneSided := (noProgress || untried) && waits
 	switch {

@@ -51,7 +51,7 @@ func TestOneUserRaisesOnlyTheWarningOfItsRoute(t *testing.T) {
 			s.request(client, "/board")
 		}
 		for i := range 150 {
-			s.request([]int{0, 0, 1, 2}[i%4], savePath)
+			s.request([]int{0, 0, 0, 1, 0, 0, 0, 2}[i%8], savePath)
 			if alarms := strings.Join(s.rollouts.Alarms(), "\n"); strings.Contains(alarms, "is failing requests") {
 				t.Fatalf("seed %d: %s", s.seed, alarms)
 			}
