@@ -51,7 +51,7 @@ func TestOneUserRaisesOnlyTheWarningOfItsRoute(t *testing.T) {
 			s.request(client, "/board")
 		}
 		for i := range 150 {
-			s.request([]int{0, 0, 0, 1, 0, 0, 0, 2}[i%8], savePath)
+			s.request(map[int]int{9: 1, 19: 2}[i%20], savePath) // mostly client 0
 			if alarms := strings.Join(s.rollouts.Alarms(), "\n"); strings.Contains(alarms, "is failing requests") {
 				t.Fatalf("seed %d: %s", s.seed, alarms)
 			}
