@@ -18,7 +18,7 @@ func (c *Controller) rollBackTo(tx store.Tx, actor string, req *donav1.ControlRo
 	reason := cmp.Or(req.GetReason(), "rolled back to "+to+" by an operator")
 	plan, err := c.variants.PlanReturn(tx, service, to)
 	if err == nil && plan.Lift {
-		err = c.lift(tx, actor, service, to, reason)
+		err = c.variants.UndoRollback(tx, actor, service, "of an operator's command", reason)
 	}
 	switch {
 	case err != nil, plan.Done: // so that the command can be repeated

@@ -101,10 +101,12 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 	f.StableDown = current.evidence.fleet.StableDown && !takenOver && !justServed
 	f.StableBroken = !current.evidence.fleet.StableDown && stable.RefutesRollback(verdict.OutcomesAfter(canaryWindow, 0))
 	replaced, inUse, err := c.variants.Replaced(tx, service, s.state.Plan.Canary)
-	if err != nil {
+	knownFault, faultErr := c.variants.ServesDespiteFault(tx, service, s.state.Plan.Stable)
+	if err := cmp.Or(err, faultErr); err != nil {
 		return nil, err
 	}
 	f.CanaryInUse = inUse
+	f.StableBroken = f.StableBroken && !knownFault
 	switch {
 	case s.now.Sub(units.FromMS(s.record.GetEndedMs())) > verifyPeriod,
 		weights.GetRolloutId() != current.state.ID,

@@ -119,7 +119,8 @@ func (x examination) of(h history, highest Level) Finding {
 	f.compareWithOld(all, current, testified)
 	oldFailed := testified.oldFailsToo()
 	f.testFrom = time.Unix(oldFailed, 0).Add(testPeriod)
-	mayRepeat := f.HasReads() && current.awaitsRepetitions()
+	repeatable := f.HasReads() && !classify.IsStatic(f.Name)
+	mayRepeat := repeatable && current.awaitsRepetitions()
 	if f.retriesFail || mayRepeat || f.OnlyOlderCallers {
 		f.TestUntil = f.Latest.Truncate(testPeriod).Add(2 * testPeriod)
 	}

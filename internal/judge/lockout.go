@@ -70,7 +70,8 @@ func (r *Record) noteOldResult(e entry) {
 // forgotten tab with an expired token has, and the proxy knows that the page worked only for others.
 func (r *Record) noteRegression(l *log, o Outcome, e entry) {
 	failedOnOld := slices.Contains(r.stored.FailingOnOld, e.person) || slices.Contains(r.stored.FailingOnOld, e.person^e.page)
-	onlyForOthers := o.Sample.GetWorksOnStable() && !o.Sample.GetWorkedForClient()
+	hasHistory := r.stored.GetSettings().GetRehearse() || o.Sample.GetWorksOnStable()
+	onlyForOthers := hasHistory && !o.Sample.GetWorkedForClient()
 	usualRefusal := isRefusal(e.symptom) && r.usual.of(o.page()).count(e.symptom) > 0
 	l.Regressed = slices.DeleteFunc(l.Regressed, func(client uint32) bool { return client == e.person })
 	if failedOnOld || onlyForOthers && usualRefusal {

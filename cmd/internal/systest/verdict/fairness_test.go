@@ -87,6 +87,7 @@ func (m *team) awaitMore(what string, counter interface{ Load() int64 }, n int) 
 // awaitStatus returns the first status that matches.
 func (m *team) awaitStatus(pattern string) (status string) {
 	m.t.Helper()
+	pattern = "(?s)" + pattern
 	for deadline := time.Now().Add(releaseTime); ; time.Sleep(3 * time.Second) {
 		status = m.rollout("status")
 		if regexp.MustCompile(pattern).MatchString(status) || time.Now().After(deadline) {
@@ -112,7 +113,8 @@ func (m *team) oldVersionRefusesSaves() {
 	m.promote(5)
 	m.goOn()
 	m.awaitStatus("v2 was rolled back, but serves again because POST /save failed on v1")
-	m.awaitMore("saves after the return", &m.saved, 10)
+	m.awaitMore("saves after the return", &m.saved, 20)
+	m.expect(m.rollout("status"), `v2 -> v1  ROLLED_BACK`)
 }
 
 var goBackCommand = regexp.MustCompile(`to go back, run: (dona [^;]*--to v2);`)
@@ -127,7 +129,7 @@ func (m *team) personUndoesTheRollback() {
 		m.t.Fatal("the warning has no command to go back")
 	}
 	m.awaitMore("refused saves", &m.failedSaves, 20)
-	m.expect(m.rollout("status"), "ROLLED_BACK.*GET /board failed")
+	m.expect(m.rollout("status"), "(?s)ROLLED_BACK.*GET /board failed")
 	if output, code := m.Exec(m.deployer, m.Program("dona"), strings.Fields(printed[1])[1:]...); code != 0 {
 		m.t.Fatalf("%s exited with %d:\n%s", printed[1], code, output)
 	}
@@ -144,7 +146,7 @@ func (m *team) someUsersAreRefused() {
 	m.goOn()
 	m.awaitMore("refused saves", &m.failedSaves, 18)
 	for range 5 {
-		m.expect(m.rollout("status"), `POST /save keeps failing on v2.* returned 403 .*users affected: 3|ROLLED_BACK.*POST /save returned 403`)
+		m.expect(m.rollout("status"), `POST /save keeps failing on v2.* returned 403 .*users affected: 3|(?s)ROLLED_BACK.*POST /save returned 403`)
 		if m.detail().GetStatus().GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK {
 			return
 		}

@@ -49,7 +49,7 @@ func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, breach Breach, dur
 	to := r.wayBack()
 	plan, err := m.PlanReturn(tx, l.service, to)
 	if err == nil && plan.Lift {
-		err = m.Rollouts.Lift(tx, m.Actor, l.service, to, breach.Reason)
+		err = m.UndoRollback(tx, m.Actor, l.service, breach.subject+" failed on "+r.Variant+"; both versions have a fault", breach.Reason)
 	}
 	if err != nil {
 		return nil, err
@@ -64,19 +64,39 @@ func (m *Manager) rollBack(tx store.Tx, l *lineup, r release, breach Breach, dur
 		if spec := l.rollout.GetSpec(); plan.Supersede && spec.GetAuto() && !rollouts.PausedByOperator(l.rollout) {
 			h.queue(spec.GetCanaryVariant(), tx.Now())
 		}
-		switch r.phase {
-		case inBake:
+		if r.phase == inBake {
 			standby := units.Seconds(*cmp.Or(r.Spec.StandbySeconds, new(uint32(DefaultStandbySeconds))))
 			h.BakeRollback = &statev1.BakeRollback{
 				RolloutId: rolledBack.GetId(), Restored: to, Rejected: r.Variant, Spec: r.Spec,
 				StandbyUntilMs: units.ToMS(tx.Now().Add(standby)), DeadlineMs: units.ToMS(tx.Now().Add(maxWarnedStandby)),
 			}
-		case afterRollback:
-			h.Bake = nil
-			h.BakeRollback.Alarm = fmt.Sprintf("%s was rolled back, but serves again because %s failed on %s; both versions have a fault, so release a fix", to, breach.subject, r.Variant)
-		default:
 		}
 	})
+}
+
+// UndoRollback lifts the quarantine of the variant that a bake has rejected, before the traffic returns to
+// it. because is for the alarm, and reason for the audit log.
+func (m *Manager) UndoRollback(tx store.Tx, actor, service, because, reason string) error {
+	var rejected string
+	err := m.editVariants(tx, service, func(h history) {
+		rejected, h.Bake = h.BakeRollback.Rejected, nil
+		h.BakeRollback.Alarm = fmt.Sprintf("%s was rolled back, but serves again because %s, so release a fix", rejected, because)
+	})
+	if err != nil {
+		return err
+	}
+	return m.Rollouts.Lift(tx, actor, service, rejected, reason)
+}
+
+// ServesDespiteFault reports whether UndoRollback has given a variant the traffic. Its failures are
+// expected then, and must not move the traffic a third time.
+func (m *Manager) ServesDespiteFault(tx store.ReadTx, service, variant string) (bool, error) {
+	if m.Records == nil {
+		return false, nil
+	}
+	h, err := m.Records.VariantHistory(tx, service)
+	undone := h.GetBakeRollback()
+	return undone.GetAlarm() != "" && undone.GetRejected() == variant, err
 }
 
 // releaseAfterRollback returns the restored variant, while the rejected one could take over again.

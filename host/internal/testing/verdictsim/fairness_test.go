@@ -38,8 +38,11 @@ func TestTrafficReturnsIfTheOldVersionRefusesSaves(t *testing.T) {
 		}
 		s.expectReturn(20*time.Minute, canary, "GET /board failed")
 		s.sendTraffic(30*time.Minute, func() bool { return s.count(rollout.Rollback) < 2 })
-		if s.count(rollout.Rollback) != 2 {
-			t.Errorf("seed %d: the traffic has not returned; alarms: %q", s.seed, s.rollouts.Alarms())
+		for range 60 { // it stays, although most requests fail on v2 and none does on v1
+			s.request(1, "/board")
+		}
+		if _, variant := s.request(1, savePath); s.count(rollout.Rollback) != 2 || variant != canary {
+			t.Errorf("seed %d: %s serves; alarms: %q", s.seed, variant, s.rollouts.Alarms())
 		}
 	})
 }
