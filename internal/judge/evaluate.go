@@ -135,7 +135,7 @@ func (x examination) of(h history, highest Level) Finding {
 func (f *Finding) compareWithOld(all, controlled, witnesses history) {
 	f.retriesFail = retriesFail(controlled, witnesses)
 	f.witnessFailed = witnesses.latestFailure()
-	if !retriesDiffer(controlled, controlled) {
+	if !controlled.retriesDiffer() {
 		controlled = controlled.withoutRepairs()
 	}
 	alike, overall := controlled.counts(), all.counts()

@@ -139,9 +139,10 @@ func (h history) proves(runStart int, immediate bool) bool {
 		}
 	}
 	limit := maxChance / math.Pow(penalty, float64(min(oldFailures, maxPenalties)))
+	retriesCount := h.from(runStart).retriesDiffer()
 	for _, start := range slices.Compact([]int{0, recovered, runStart}) {
 		period := h.from(start)
-		if !retriesDiffer(h.from(runStart), period) {
+		if !retriesCount {
 			period = period.withoutRepairs()
 		}
 		x := period.experiment()

@@ -51,7 +51,7 @@ func (h history) markRetries() {
 	}
 }
 
-// retries counts the retries on both versions, but at most the latest limit on the new one.
+// retries counts the retries on both versions. On the new one, it counts only the latest, up to a limit.
 func (h history) retries(limit int) (c Counts) {
 	for _, e := range slices.Backward(h.entries) {
 		switch {
@@ -89,12 +89,14 @@ func (h history) awaitsRepetitions() bool {
 	return !moved && h.retries(maxEntries).Worked == 0
 }
 
-// retriesDiffer reports whether retries fail more often on the new version, in one history, than on the
-// old version in another.
-func retriesDiffer(ofNew, ofOld history) bool {
-	c, old := ofNew.retries(maxEntries), ofOld.retries(0)
-	c.OldFailed, c.OldWorked = old.OldFailed, old.OldWorked
-	return c.oldIsMuchBetter() && c.chance() <= maxRetryChance
+// retriesDiffer reports whether retries fail more often on the new version than on the old one. A failure
+// on the old one suggests that those which started the test were bad luck.
+func (h history) retriesDiffer() bool {
+	c, limit := h.retries(maxEntries), maxRetryChance
+	if c.OldFailed > 0 {
+		limit /= penalty
+	}
+	return c.oldIsMuchBetter() && c.chance() <= limit
 }
 
 // withoutRepairs leaves out the retries that have worked on the old version.

@@ -56,7 +56,8 @@ func (f Finding) suspectedRoute(canary, stable string, now time.Time) *donav1.Su
 	// A scope that has never worked may also lack failures because all of its users are on the old version.
 	untried := f.NeverWorked && now.Before(f.usedOnOldUntil)
 	continues := recent || expected && now.Sub(f.Latest) < lockoutSeconds*time.Second
-	corroborated := f.Level >= Corroborated && !now.Before(f.testFrom) && !f.failsOnOld
+	oldFailsToo := now.Before(f.testFrom) || f.failsOnOld
+	corroborated := f.Level >= Corroborated && !oldFailsToo
 	testable := f.retriesFail && !f.OnlyOlderCallers && now.Sub(f.witnessFailed) < recentTime
 	return &donav1.SuspectedRoute{
 		Route: f.Name, Symptom: f.symptomName(), Shapes: f.Shapes, Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
