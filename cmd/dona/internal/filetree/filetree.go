@@ -32,10 +32,17 @@ const (
 // ErrNoSpace means that a tree does not fit into Options.Space.
 var ErrNoSpace = errors.New("the disk is full")
 
+// ErrOutsideLink means that a tree has a symbolic link that its Options do not accept.
+var ErrOutsideLink = errors.New("can leave the directory")
+
 // Options control how a tree is written.
 type Options struct {
 	Space        int64 // bytes of the disk that the tree may use
 	OutsideLinks bool  // accept symbolic links that leave the tree
+	AllowEmpty   bool  // accept a tree without files
+
+	// AllowLink accepts single links that leave the tree. It may be nil.
+	AllowLink func(name, target string) bool
 }
 
 // A Summary describes a tree that has been written.

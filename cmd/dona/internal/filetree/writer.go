@@ -56,7 +56,7 @@ func (w *writer) close() {
 }
 
 func (w *writer) finish(ctx context.Context) (_ Summary, err error) {
-	if w.summary.Files == 0 {
+	if w.summary.Files == 0 && !w.AllowEmpty {
 		return Summary{}, errors.New("it has no files")
 	}
 	w.summary.Digest = w.hasher.digest()
@@ -174,8 +174,9 @@ func (w *writer) create(base string, try func() error) error {
 }
 
 func (w *writer) addLink(e entry) error {
-	if !w.OutsideLinks && !staysInside(e.target, len(w.names)) {
-		return fmt.Errorf("the link %q to %q can leave the directory; replace it with a copy, as tar -h does", e.name, e.target)
+	allowed := w.OutsideLinks || w.AllowLink != nil && w.AllowLink(e.name, e.target)
+	if !allowed && !staysInside(e.target, len(w.names)) {
+		return fmt.Errorf("the link %q to %q %w; replace it with a copy, as tar -h does", e.name, e.target, ErrOutsideLink)
 	}
 	w.hasher.begin(e)
 	base := path.Base(e.name)
