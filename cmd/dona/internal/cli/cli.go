@@ -86,7 +86,7 @@ func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),
 		rolloutcmd.Commands(a), servicecmd.Commands(a), tokencmd.Commands(a))...)
-	root.AddCommand(shipcmd.Command(a, shipcmd.Borrowed{Watch: rolloutcmd.WatchVariant, PrepareApply: applycmd.Prepare}))
+	root.AddCommand(shipcmd.Command(a, shipcmd.Borrowed{Watch: rolloutcmd.WatchVariant, PrepareApply: applycmd.Prepare}), shipcmd.ExecCommand(a))
 	root.Example = rootExample
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true

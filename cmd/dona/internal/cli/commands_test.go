@@ -84,7 +84,7 @@ var requiredFlags = map[string]string{
 var withoutHost = map[string]int{
 	"bucket": cliapp.ExitOK, "version": cliapp.ExitOK, "completion": cliapp.ExitOK, "store restore": cliapp.ExitUsage, "store compact": cliapp.ExitUsage, "demo": cliapp.ExitConfig, "svid renew": cliapp.ExitUsage,
 	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK, "validate": cliapp.ExitConfig,
-	"ship": cliapp.ExitUsage, "plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
+	"ship": cliapp.ExitUsage, "exec": cliapp.ExitUsage, "plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,
 	"plugin new": cliapp.ExitUsage, "plugin test": cliapp.ExitUsage, "plugin remove": cliapp.ExitUsage, "plugin call": cliapp.ExitFailed,
 	"compare": cliapp.ExitUsage, "setup": cliapp.ExitUsage, "proxy": cliapp.ExitUsage, "register": cliapp.ExitUsage, "run": cliapp.ExitUsage, "pool serve": cliapp.ExitOK, "pool check": cliapp.ExitConfig, "xds bootstrap": cliapp.ExitUsage,

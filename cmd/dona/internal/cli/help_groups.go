@@ -8,7 +8,7 @@ type helpGroup struct{ title, names string }
 // commandGroups divides long lists of subcommands.
 var commandGroups = map[string][]helpGroup{
 	"dona": {
-		{"Release", "run proxy rollout compare status ui setup ship register demo"},
+		{"Release", "run proxy rollout compare status ui setup ship exec register demo"},
 		{"Feature flags", "flag segment explain bucket"},
 		{"Proxy pools", "pool"},
 		{"Configure services", "apply diff validate export policy ingress share xds services service"},
@@ -66,6 +66,7 @@ var flagGroups = map[string][]helpGroup{
 	},
 	"dona setup": {
 		{"Site", "domain health browser start remove dry-run"},
+		{"Application", "persist worker worker-stop-timeout"},
 		{"Containers", "engine port"},
 		{"Proxy, for all sites", "listen access-log trusted-proxy acme-url acme-email"},
 		{"More machines", "advertise invite join"},
@@ -77,7 +78,7 @@ var flagGroups = map[string][]helpGroup{
 		{"Reports", "report markdown"},
 	},
 	"dona ship": {
-		{"Version", "image pull env-file variant back"},
+		{"Version", "image pull env-file apply-edits variant back"},
 		{"Release", "file before skip-checks no-fallback"},
 		{"Waiting", "exit-on-approval max-wait"},
 	},

@@ -64,6 +64,11 @@ func (f *Error) Error() string { return f.Message }
 // Is reports whether target is the reason for which a host rejected the call.
 func (f *Error) Is(target error) bool { return target == f.reason }
 
+// ChildExit is the exit code of another program, which a command returns as its own without a message.
+type ChildExit int
+
+func (c ChildExit) Error() string { return fmt.Sprint("exit status ", int(c)) }
+
 // HasKind reports whether err is an Error of the given kind.
 func HasKind(err error, kind string) bool {
 	f, ok := errors.AsType[*Error](err)
@@ -157,6 +162,9 @@ func (a *App) Finish(ctx context.Context, err error, args []string) int {
 	defer a.closeQueues()
 	if err = cmp.Or(err, OutputError(a.writeErr)); err == nil {
 		return ExitOK
+	}
+	if code, ok := errors.AsType[ChildExit](err); ok {
+		return int(code)
 	}
 	if ctx.Err() != nil {
 		err = &Error{Exit: ExitInterrupted, Kind: "INTERRUPTED", Message: "interrupted"}

@@ -39,7 +39,7 @@ func TestTaskUsesAShellOnlyIfRequired(t *testing.T) {
 		"migrate $URL":        "/bin/sh|id|-c|migrate $URL",
 		"one\ntwo":            "/bin/sh|id|-c|one\ntwo",
 	} {
-		if got := strings.Join((&Spec{image: "id"}).Task("n", command), "|"); !strings.HasSuffix(got, "--entrypoint|"+want) {
+		if got := strings.Join((&Spec{image: "id"}).Task("n", ShellWords(command), false), "|"); !strings.HasSuffix(got, "--entrypoint|"+want) {
 			t.Errorf("%q: got %q", command, got)
 		}
 	}

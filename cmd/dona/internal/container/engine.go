@@ -48,6 +48,12 @@ func (e Engine) Stop(ctx context.Context, name string, timeout time.Duration) er
 	return err
 }
 
+// Signal sends a signal to the first process of a container.
+func (e Engine) Signal(ctx context.Context, name string, signal int) error {
+	_, err := e(ctx, "kill", "--signal", fmt.Sprint(signal), name)
+	return err
+}
+
 // Remove kills and deletes a container, if it exists, and waits until its name is free.
 func (e Engine) Remove(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)

@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 )
 
 // imageFile is the only file in the directory of a version that is an image.
@@ -22,8 +23,13 @@ type Image struct {
 	ID     string   `json:"id"`
 	Digest string   `json:"digest,omitempty"` // REPOSITORY@sha256:…; empty if it is in no registry
 	Ports  []string `json:"ports,omitempty"`  // the TCP ports of EXPOSE
+	Mounts []Mount  `json:"mounts,omitempty"` // the persistent paths
 
 	architecture string
+	created      time.Time
+	user         string
+	workingDir   string
+	digests      []string
 	tags         []string
 	volumes      []string // the paths of VOLUME
 }
@@ -66,8 +72,10 @@ func (i *Image) PlatformWarning() string {
 	return fmt.Sprintf("the image is for %s; unless this machine emulates that, build it with --platform linux/%s", i.architecture, runtime.GOARCH)
 }
 
+const tagPrefix = "dona/"
+
 // Tag returns the tag that keeps a version's image in the engine.
-func Tag(service, variant string) string { return "dona/" + service + ":" + variant }
+func Tag(service, variant string) string { return tagPrefix + service + ":" + variant }
 
 // Inspect returns a local image, or nil if the engine does not have it.
 func (e Engine) Inspect(ctx context.Context, reference string) (*Image, error) {
@@ -79,21 +87,21 @@ func (e Engine) Inspect(ctx context.Context, reference string) (*Image, error) {
 		return nil, err
 	}
 	var found struct {
-		ID, Architecture      string
-		RepoTags, RepoDigests []string
-		Config                struct{ ExposedPorts, Volumes map[string]struct{} }
+		ID, Architecture, Created string
+		RepoTags, RepoDigests     []string
+		Config                    struct {
+			User, WorkingDir      string
+			ExposedPorts, Volumes map[string]struct{}
+		}
 	}
 	if err := json.Unmarshal([]byte(out), &found); err != nil {
 		return nil, fmt.Errorf("docker image inspect: %w", err)
 	}
-	image := &Image{ID: found.ID, architecture: found.Architecture, tags: found.RepoTags}
-	for _, digest := range found.RepoDigests {
-		repository, _, _ := strings.Cut(digest, "@")
-		isShipped := strings.HasPrefix(reference+":", repository+":") || reference == digest
-		if image.Digest == "" || isShipped {
-			image.Digest = digest
-		}
+	image := &Image{
+		ID: found.ID, architecture: found.Architecture, tags: found.RepoTags, digests: found.RepoDigests,
+		user: found.Config.User, workingDir: found.Config.WorkingDir,
 	}
+	image.created, _ = time.Parse(time.RFC3339, found.Created) // a reproducible build may have no time
 	for exposed := range found.Config.ExposedPorts {
 		if port, protocol, _ := strings.Cut(exposed, "/"); protocol == "tcp" || protocol == "" {
 			image.Ports = append(image.Ports, port)
@@ -102,6 +110,49 @@ func (e Engine) Inspect(ctx context.Context, reference string) (*Image, error) {
 	slices.Sort(image.Ports)
 	image.volumes = slices.Sorted(maps.Keys(found.Config.Volumes))
 	return image, nil
+}
+
+// RecordSource sets the digest by which an inspected image can be pulled again, if there is one.
+//
+// With the containerd store, every tag has a digest that equals the image's ID, even if no registry
+// has the image. Such a digest counts only for a repository that was pulled or names its registry.
+func (i *Image) RecordSource(reference string, pulled bool) {
+	shipped := repository(reference)
+	i.Digest = ""
+	for _, digest := range i.digests {
+		isFromRegistry := !strings.HasSuffix(digest, "@"+i.ID)
+		isAvailable := isFromRegistry || pulled || namesRegistry(shipped)
+		if repository(digest) == shipped && isAvailable {
+			i.Digest = digest
+			return
+		}
+		if isFromRegistry && !pulled && i.Digest == "" {
+			i.Digest = digest
+		}
+	}
+}
+
+// repository returns a reference without its tag and digest, in the short form that the engine prints.
+func repository(reference string) string {
+	name, _, _ := strings.Cut(reference, "@")
+	if colon := strings.LastIndex(name, ":"); colon > strings.LastIndex(name, "/") {
+		name = name[:colon]
+	}
+	for _, prefix := range []string{"index.docker.io/", "docker.io/", "library/"} {
+		name = strings.TrimPrefix(name, prefix)
+	}
+	return name
+}
+
+func namesRegistry(repository string) bool {
+	first, _, hasPath := strings.Cut(repository, "/")
+	return hasPath && (strings.ContainsAny(first, ".:") || first == "localhost")
+}
+
+// Replaces reports whether a pulled image has taken its tag from one that was built on this machine,
+// or that is newer. local may be nil.
+func (i *Image) Replaces(local *Image) bool {
+	return local != nil && local.ID != i.ID && (len(local.digests) == 0 || local.created.After(i.created))
 }
 
 // Pull downloads an image.
@@ -115,7 +166,8 @@ func (e Engine) Restore(ctx context.Context, image *Image) error {
 	if local, err := e.Inspect(ctx, image.ID); err != nil || local != nil {
 		return err
 	}
-	if image.Digest == "" {
+	// Version 0.7.0 could record the digest of its own tag, which would name a stranger's repository.
+	if image.Digest == "" || strings.HasPrefix(image.Digest, tagPrefix) {
 		return fmt.Errorf("the image %s was deleted, and came from no registry; load it again", image.ID)
 	}
 	return e.Pull(ctx, image.Digest)

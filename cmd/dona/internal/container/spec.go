@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -62,7 +63,14 @@ func (e Engine) NewSpec(ctx context.Context, service string, image *Image, varia
 	if err != nil {
 		return nil, err
 	}
-	flags := []string{"--rm", "--init", "--pull", "never", "-e", "PORT=" + port}
+	logLimit, err := e.logLimit(ctx, args)
+	if err != nil {
+		return nil, err
+	}
+	flags := append([]string{"--rm", "--init", "--pull", "never", "-e", "PORT=" + port}, logLimit...)
+	for _, m := range image.Mounts {
+		flags = append(flags, "--mount", "type=bind,source="+m.Source+",target="+m.Target)
+	}
 	if _, set := variables[forwardedIPs]; !set && gateways != "" {
 		flags = append(flags, "-e", forwardedIPs+"="+gateways)
 	}
@@ -77,8 +85,27 @@ func (e Engine) NewSpec(ctx context.Context, service string, image *Image, varia
 // TemporaryVolumes returns the volumes of an inspected image on which nothing is mounted. The engine
 // deletes their data with the container.
 func (s *Spec) TemporaryVolumes(image *Image) []string {
-	targets := mountTargets(s.flags)
-	return slices.DeleteFunc(slices.Clone(image.volumes), func(volume string) bool { return slices.Contains(targets, path.Clean(volume)) })
+	return slices.DeleteFunc(slices.Clone(image.volumes), s.Mounts)
+}
+
+// Port returns the port inside the container on which the application must listen.
+func (s *Spec) Port() string { return s.port }
+
+// daemonConfig is a variable for tests.
+var daemonConfig = "/etc/docker/daemon.json"
+
+// logLimit returns the flags that limit the engine's own copy of the output, which the journal also
+// has. The user's settings take precedence, and the other drivers either rotate or store nothing.
+func (e Engine) logLimit(ctx context.Context, args []string) ([]string, error) {
+	config, _ := os.ReadFile(daemonConfig) // it is optional
+	options := strings.Join(flagValues(args, "--log-opt"), " ") + string(config)
+	if len(flagValues(args, "--log-driver")) > 0 || strings.Contains(options, "max-size") {
+		return nil, nil
+	}
+	if driver, err := e(ctx, "info", "--format", "{{.LoggingDriver}}"); driver != "json-file" {
+		return nil, err
+	}
+	return []string{"--log-opt", "max-size=5m"}, nil
 }
 
 // IsPort reports whether text is a port number.
@@ -141,14 +168,26 @@ func (s *Spec) Serve(name, address string) []string {
 
 var plainCommand = regexp.MustCompile(`^[\w./][\w./-]*( +[\w@%+=:,./-]+)*$`)
 
-// Task returns the command that runs a shell command in place of the image's entry point. Plain
-// words run without a shell, which some images lack.
-func (s *Spec) Task(name, command string) []string {
-	words := []string{"/bin/sh", "-c", command}
+// ShellWords returns the arguments that run a shell command. Plain words run without a shell, which
+// some images lack.
+func ShellWords(command string) []string {
 	if plainCommand.MatchString(command) {
-		words = strings.Fields(command)
+		return strings.Fields(command)
 	}
-	return slices.Concat([]string{Docker, "run", "--name", name}, s.flags, []string{"--entrypoint", words[0], s.image}, words[1:])
+	return []string{"/bin/sh", "-c", command}
+}
+
+// Task returns the command that runs a program in place of the image's entry point, with the caller's
+// stdin. It publishes no port, so the image's health check is off.
+func (s *Spec) Task(name string, words []string, terminal bool) []string {
+	run := []string{Docker, "run", "--name", name, "--interactive"}
+	if terminal {
+		run = append(run, "--tty", "-e", "TERM")
+	}
+	if !slices.ContainsFunc(s.flags, func(flag string) bool { return strings.HasPrefix(flag, "--health-") }) {
+		run = append(run, "--no-healthcheck")
+	}
+	return slices.Concat(run, s.flags, []string{"--entrypoint", words[0], s.image}, words[1:])
 }
 
 // Check creates a container without starting it, so that an error of the engine is not mistaken for

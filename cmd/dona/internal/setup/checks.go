@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/crypto/acme"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
 	"github.com/dodona-project/dodona/internal/backoff"
 )
 
@@ -30,6 +31,10 @@ func (p *Plan) preflight(ctx context.Context, r Request) error {
 	if err := p.checkEngine(ctx); err != nil {
 		return err
 	}
+	if err := p.checkPersist(); err != nil {
+		return err
+	}
+	p.checkSettingsFiles()
 	if dir := "/srv/" + s.Service + "/" + r.Start; r.Start != "" && !m.exists(dir) {
 		return fmt.Errorf("--start %s: copy the application to %s first", r.Start, dir)
 	}
@@ -195,4 +200,20 @@ func isLocal(ip string) bool {
 		network, ok := address.(*net.IPNet)
 		return ok && network.IP.Equal(net.ParseIP(ip))
 	})
+}
+
+// checkSettingsFiles only warns, because setup may be what repairs the site.
+func (p *Plan) checkSettingsFiles() {
+	names := []string{applicationEnv(p.Settings.Service)}
+	if p.request.Start != "" {
+		names = append(names, applicationEnv(p.Settings.Service+"@"+p.request.Start))
+	}
+	for _, name := range names {
+		text, _ := p.machine.read(name) // both are optional
+		warnings, err := envflags.CheckFile(name, text)
+		p.Warnings = append(p.Warnings, warnings...)
+		if err != nil {
+			p.warnf("%v", err)
+		}
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/container"
 	"github.com/dodona-project/dodona/cmd/dona/internal/envflags"
@@ -13,6 +15,8 @@ import (
 const (
 	engineDropIn = ".d/06-setup-engine.conf"
 	unitPath     = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" // in which dona run finds docker
+
+	privateLoopback = 28 // the first version of Docker that keeps a port on 127.0.0.1 from the local network
 )
 
 // Containers are the settings of a site whose versions are images.
@@ -63,11 +67,18 @@ func (p *Plan) checkEngine(ctx context.Context) error {
 	if len(site.ImageCommand) > 0 && site.ImageCommand[0] == container.Docker {
 		return errors.New("with --engine, the command runs inside the container; omit it, and put the flags of docker run in " + container.ArgsVariable)
 	}
-	if err := p.machine.do(ctx, "env", "PATH="+unitPath, container.Docker, "version"); err != nil {
+	version, err := p.machine.run(ctx, nil, "env", "PATH="+unitPath, container.Docker, "version", "--format", "{{.Server.Version}}")
+	if err != nil {
 		return fmt.Errorf("--engine docker requires a running Docker; on Debian and Ubuntu, run apt install docker.io (%w)", err)
 	}
 	if p.machine.do(ctx, "getent", "group", container.Docker) != nil {
 		return errors.New("--engine docker requires the group docker, which may use the engine's socket; rootless Docker and the snap are not supported")
+	}
+	major, _, _ := strings.Cut(version, ".")
+	setsEngine := p.request.Engine != "" || old.Engine == ""
+	if number, err := strconv.Atoi(major); err == nil && number < privateLoopback && setsEngine {
+		p.warnf("before Docker %d, other machines on the same network segment can reach a container's port without the proxy, even on 127.0.0.1; "+
+			"this is Docker %s, so upgrade it unless you trust that network", privateLoopback, version)
 	}
 	return nil
 }

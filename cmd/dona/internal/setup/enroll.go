@@ -51,6 +51,7 @@ func (p *Plan) Invite(ctx context.Context) (string, error) {
 	}
 	site := Settings{Service: s.Service, Command: s.Command, Health: s.Health, HealthHost: s.HealthHost, ShortLastDrain: s.ShortLastDrain, Inspect: s.Inspect, Remote: s.Advertise}
 	site.Containers = s.Containers
+	site.Persist = s.Persist
 	text, err := json.Marshal(Invitation{site, c})
 	return invitationPrefix + base64.RawURLEncoding.EncodeToString(text), err
 }

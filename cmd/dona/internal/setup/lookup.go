@@ -28,3 +28,13 @@ func Lookup(service string) (Settings, error) {
 func (s Settings) Access() (host, identity string) {
 	return s.hostAddress(grpcPort), identityDir(s.Service)
 }
+
+// ProxyListen returns the address at which this machine's proxy serves plain HTTP, or "" if it serves
+// HTTPS on port 443.
+func ProxyListen() (string, error) {
+	saved, err := loadState(&Machine{root: "/"})
+	if err != nil {
+		return "", err
+	}
+	return saved.First.Listen, nil
+}

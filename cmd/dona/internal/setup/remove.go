@@ -25,6 +25,7 @@ func (p *Plan) planRemoval() error {
 			return nil
 		})
 	}
+	p.planWorkerRemoval(nil)
 	p.add("stop and disable every version of "+service, func(ctx context.Context) error {
 		enabled, _ := filepath.Glob(m.path(localUnits + "*.wants/" + service + "@*.service")) // the pattern is valid
 		for _, link := range enabled {

@@ -35,6 +35,7 @@ type Settings struct {
 	Inspect        bool `json:"inspect,omitempty"`          // likewise
 
 	Containers
+	Application
 
 	// Only the first site has these, which apply to all.
 	Listen         string   `json:"listen,omitempty"` // plain HTTP, instead of its Domains
@@ -73,6 +74,8 @@ type Request struct {
 	Remove bool
 
 	SetsAccessLog bool // otherwise AccessLog keeps its saved value
+	SetsPersist   bool // likewise
+	SetsWorkers   bool // likewise
 }
 
 // configuresFirstMachine reports whether the request has a flag of the host or the proxy.
@@ -94,6 +97,7 @@ var (
 // Validate checks the syntax of the request, except for its domains.
 func (r Request) Validate() error {
 	configuresSite := r.Join != nil || len(r.Command) > 0 || r.Health+r.Start+r.Engine+r.Port != ""
+	configuresSite = configuresSite || r.configuresApplication()
 	switch {
 	case r.Remove && (configuresSite || r.configuresFirstMachine()):
 		return errors.New("--remove can be combined only with --dry-run")
@@ -144,7 +148,7 @@ func (s Settings) validate() error {
 			return fmt.Errorf("%q contains a control character or invalid UTF-8", word)
 		}
 	}
-	return s.validateEngine()
+	return cmp.Or(s.validateEngine(), s.validateApplication())
 }
 
 func routable(name string) bool {

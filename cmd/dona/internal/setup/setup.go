@@ -100,6 +100,9 @@ func (p *Plan) planSite(ctx context.Context) error {
 	if r.Start != "" { // before the certificates, which require the DNS records to point here
 		p.planStart(p.Settings.Service + "@" + r.Start + ".service")
 	}
+	for _, w := range p.Settings.Workers {
+		p.planStart(WorkerUnit(p.Settings.Service, w.Name))
+	}
 	p.planCertificates()
 	if len(dropped) > 0 {
 		p.add("stop serving "+strings.Join(dropped, " and "), func(context.Context) error { return p.writeSites(p.next) })
@@ -150,6 +153,9 @@ func (p *Plan) planApplication() error {
 		return err
 	}
 	if err := p.planEngine(); err != nil {
+		return err
+	}
+	if err := p.planWorkers(); err != nil {
 		return err
 	}
 	changed := old.Health != s.Health || old.Remote != s.Remote || !slices.Equal(old.Command, s.Command)

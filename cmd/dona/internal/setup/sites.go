@@ -68,6 +68,7 @@ func (s sites) withFirst(service string, anyName bool) sites {
 		Service: old.Service, Command: old.Command, Health: old.Health, HealthHost: old.HealthHost,
 		Domains: old.Domains, Remote: old.Remote, Rehearse: old.Rehearse, Explore: old.Explore, Removed: old.Removed,
 		ShortLastDrain: old.ShortLastDrain, Bake: old.Bake, WholeSite: old.WholeSite, Inspect: old.Inspect, Containers: old.Containers,
+		Application: old.Application,
 	})
 	for i := range others {
 		if anyName {
@@ -149,6 +150,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 			s.ShortLastDrain = r.Join.ShortLastDrain
 			s.Inspect = r.Join.Inspect
 			s.Containers = r.Join.Containers
+			s.Persist = r.Join.Persist
 		}
 	}
 	s.Service, s.Removed, s.Health = r.Service, false, updated(s.Health, r.Health)
@@ -162,6 +164,7 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""
 	s.Containers = r.resolveContainers(s.Containers)
+	s.Application = r.resolveApplication(s.Application)
 	if len(r.Command) > 0 && s.Engine == "" {
 		s.Command = r.Command
 	}

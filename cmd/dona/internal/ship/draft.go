@@ -1,6 +1,7 @@
 package ship
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,15 +26,21 @@ const (
 )
 
 // A Draft is a version that has no name yet. Fill it with one of Unpack, Copy, UseImage and Reuse,
-// and then call Configure. Unpack and Copy require no lock, so a stalled upload blocks no release.
+// and then call Configure and Persist. Unpack and Copy require no lock, so a stalled upload blocks no
+// release.
 type Draft struct {
 	Tree  filetree.Summary
 	Image *container.Image // nil for a directory
 
+	// AppliesEdits makes it a new version if the stable one is the same, but has PendingEdits.
+	AppliesEdits bool
+
 	site      *Site
-	temporary *os.File // a directory, which is locked while this process uses it
-	pulled    string   // a reference that the engine did not have before
-	settings  string   // the text of the version's own file
+	temporary *os.File        // a directory, which is locked while this process uses it
+	pulled    string          // a reference that the engine did not have before
+	settings  string          // the text of the version's own file
+	spec      *container.Spec // without the persistent paths
+	seeds     []seed
 }
 
 // NewDraft also deletes the drafts of processes that were killed.
@@ -101,8 +108,15 @@ func (d *Draft) Reuse(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	d.Image, err = d.site.RestoreImage(ctx, name)
-	return err
+	recorded, err := d.site.RestoreImage(ctx, name)
+	if recorded == nil || err != nil {
+		return err
+	}
+	if d.Image, err = d.site.engine.Inspect(ctx, recorded.ID); d.Image == nil {
+		return cmp.Or(err, fmt.Errorf("the image %s was deleted", recorded.ID))
+	}
+	d.Image.Digest = recorded.Digest
+	return nil
 }
 
 func (d *Draft) fill(write func(filetree.Options) (filetree.Summary, error)) error {
@@ -112,7 +126,10 @@ func (d *Draft) fill(write func(filetree.Options) (filetree.Summary, error)) err
 	}
 	stop := d.flushInBackground()
 	defer stop()
-	d.Tree, err = write(filetree.Options{Space: free - reservedSpace})
+	d.Tree, err = write(filetree.Options{Space: free - reservedSpace, AllowLink: d.site.allowsLink})
+	if errors.Is(err, filetree.ErrOutsideLink) {
+		return fmt.Errorf("%w; for a writable directory, remove the link and run: dona setup %s --persist PATH", err, d.site.Service)
+	}
 	return d.site.explainFullDisk(err)
 }
 
@@ -148,7 +165,7 @@ func (d *Draft) UseImage(ctx context.Context, reference string, pull bool) error
 	if err != nil {
 		return err
 	}
-	wasLocal := image != nil
+	local, wasLocal := image, image != nil
 	if pull {
 		err := engine.Pull(ctx, reference)
 		if err != nil && wasLocal {
@@ -164,16 +181,13 @@ func (d *Draft) UseImage(ctx context.Context, reference string, pull bool) error
 	if image == nil {
 		return errors.New("this machine has no such image; build or load it, or omit --pull=false")
 	}
+	if image.Replaces(local) {
+		d.site.warnf("the pull replaced this machine's own or newer image of that name with the registry's; to ship that one instead, pass: --image %s --pull=false", local.ID)
+	}
+	image.RecordSource(reference, pull)
 	d.Image = image
 	if !wasLocal {
 		d.pulled = reference
 	}
-	if err := os.Mkdir(d.Dir(), 0o700); err != nil {
-		return err
-	}
-	if err := image.Write(d.Dir()); err != nil {
-		return d.site.explainFullDisk(err)
-	}
-	d.Tree.Digest, err = filetree.Digest(ctx, d.Dir())
-	return err
+	return d.site.explainFullDisk(os.Mkdir(d.Dir(), 0o700))
 }

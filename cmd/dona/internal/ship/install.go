@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/container"
@@ -21,6 +23,7 @@ type record struct {
 	Image       string    `json:"image,omitempty"` // ID
 	HasSettings bool      `json:"has_settings,omitempty"`
 	Installed   time.Time `json:"installed"`
+	Variables   []string  `json:"variables,omitempty"` // the names in the shared file at that time
 
 	name string
 }
@@ -50,10 +53,21 @@ func writePrivate(name string, data []byte) error {
 	return atomicfile.Write(name, data)
 }
 
+func writeJSON(name string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return writePrivate(name, append(data, '\n'))
+}
+
 // Install makes the draft the version that ChooseName returned, unless that exists. Its directory
 // appears last, and is complete even after a power failure.
 func (d *Draft) Install(ctx context.Context, name string) error {
 	s := d.site
+	if err := d.installSeeds(); err != nil {
+		return err
+	}
 	if exists(s.Dir(name)) {
 		_, err := s.RestoreImage(ctx, name)
 		return err
@@ -62,7 +76,7 @@ func (d *Draft) Install(ctx context.Context, name string) error {
 		return err
 	}
 	if d.settings != "" {
-		if err := writePrivate(s.ownFile(name), []byte(d.settings)); err != nil {
+		if err := writePrivate(s.OwnFile(name), []byte(d.settings)); err != nil {
 			return err
 		}
 	}
@@ -96,11 +110,12 @@ func (d *Draft) writeRecord(name string) error {
 	if d.Image != nil {
 		r.Image = d.Image.ID
 	}
-	data, err := json.Marshal(r)
+	shared, err := readValues(d.site.SharedFile())
 	if err != nil {
 		return err
 	}
-	return writePrivate(d.site.recordFile(name), append(data, '\n'))
+	r.Variables = slices.Sorted(maps.Keys(shared))
+	return writeJSON(d.site.recordFile(name), r)
 }
 
 // RestoreImage makes sure that the engine has a version's image and tag. It returns nil for a directory.

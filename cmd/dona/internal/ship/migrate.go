@@ -41,12 +41,16 @@ func (s *Site) AwaitMigration(ctx context.Context) error {
 //
 // The command has its own unit, which also records the success. A lost connection therefore
 // neither interrupts nor repeats a migration.
-func (s *Site) Migrate(ctx context.Context, name, command string, output func(line string)) error {
+func (s *Site) Migrate(ctx context.Context, name, command string, output func(line string)) (ran bool, err error) {
 	marker := filepath.Join(s.recordDir(name), fmt.Sprintf("before-%.8x", sha256.Sum256([]byte(command))))
 	if exists(marker) {
 		s.note("the command has already succeeded for " + name)
-		return nil
+		return false, nil
 	}
+	return true, s.migrate(ctx, name, command, marker, output)
+}
+
+func (s *Site) migrate(ctx context.Context, name, command, marker string, output func(line string)) error {
 	redactor, err := s.redactor(name)
 	if err != nil {
 		return err
@@ -59,7 +63,7 @@ func (s *Site) Migrate(ctx context.Context, name, command string, output func(li
 		return err
 	}
 	defer log.Close()
-	run, err := s.migrationCommand(ctx, name, command, marker, log.Name())
+	run, err := s.migrationCommand(name, command, marker, log.Name())
 	if err != nil {
 		return err
 	}
@@ -67,7 +71,7 @@ func (s *Site) Migrate(ctx context.Context, name, command string, output func(li
 	go func() { finish(s.do(ctx, run...)) }()
 	lines := bufio.NewReaderSize(growingFile{log, running}, maxLine)
 	for line, _, err := lines.ReadLine(); err == nil; line, _, err = lines.ReadLine() {
-		output(redactor.Replace(string(line)))
+		output(redactor.redact(string(line)))
 	}
 	<-running.Done()
 	switch {
@@ -86,29 +90,23 @@ func (s *Site) Migrate(ctx context.Context, name, command string, output func(li
 // statusFile gets the migration's exit status, which systemd-run does not pass on.
 func (s *Site) statusFile() string { return filepath.Join(s.runtimeDir(), "before.status") }
 
-func (s *Site) migrationCommand(ctx context.Context, name, command, marker, log string) ([]string, error) {
+// migrationCommand returns the command that runs dona exec in the migration's unit.
+func (s *Site) migrationCommand(name, command, marker, log string) ([]string, error) {
 	properties := []string{
-		"Type=oneshot", "User=" + s.unit.user, fmt.Sprint("Group=", s.unit.group), "NoNewPrivileges=yes",
-		"WorkingDirectory=" + s.Dir(name), "EnvironmentFile=" + s.sharedFile(), "EnvironmentFile=-" + s.ownFile(name),
-		"StateDirectory=" + s.Service, "StateDirectoryMode=0700",
-		"StandardOutput=append:" + log,
-		// These commands run as root. With the prefix "+" instead, systemd 252 would forget them at a reload.
-		"PermissionsStartOnly=yes", "ExecStartPost=/bin/touch " + marker,
+		"Type=oneshot", "User=root", "StandardOutput=append:" + log, "ExecStartPost=/bin/touch " + marker,
 		"ExecStopPost=-/bin/sh -c 'echo $$EXIT_CODE $$EXIT_STATUS >" + s.statusFile() + "'",
 	}
-	words := []string{"/bin/sh", "-c", command}
+	program, programErr := os.Executable()
 	image, err := container.ReadImage(s.Dir(name))
-	if err != nil {
+	if err := errors.Join(programErr, err); err != nil {
 		return nil, err
 	}
+	task, args := "dona-before_"+s.Service, []string{"/bin/sh", "-c", command}
 	if image != nil {
-		task := "dona-before_" + s.Service
-		if words, err = s.containerTask(ctx, image, name, task, command); err != nil {
-			return nil, err
-		}
-		properties = append(properties, "SupplementaryGroups="+container.Docker,
-			"ExecStopPost=-/bin/sh -c 'docker rm --force --volumes "+task+" >/dev/null 2>&1'")
+		args = container.ShellWords(command)
+		properties = append(properties, "ExecStopPost=-/bin/sh -c 'docker rm --force --volumes "+task+" >/dev/null 2>&1'")
 	}
+	words := append([]string{program, "exec", s.Service, "--variant", name, "--container", task, "--"}, args...)
 	run := []string{"systemd-run", "--quiet", "--wait", "--collect", "--unit=" + s.migrationUnit(), "--description=" + s.Service + ", before version " + name}
 	for _, property := range properties {
 		run = append(run, "--property="+property)
@@ -117,18 +115,6 @@ func (s *Site) migrationCommand(ctx context.Context, name, command, marker, log 
 		run = append(run, strings.ReplaceAll(word, "$", "$$")) // or systemd would expand secrets into the arguments
 	}
 	return run, nil
-}
-
-func (s *Site) containerTask(ctx context.Context, image *container.Image, name, task, command string) ([]string, error) {
-	own, err := readOptional(s.ownFile(name))
-	if err != nil {
-		return nil, err
-	}
-	spec, err := s.containerSpec(ctx, image, own)
-	if err != nil {
-		return nil, err
-	}
-	return spec.Task(task, command), s.engine.Remove(ctx, task)
 }
 
 // A growingFile has no end until its writer has finished.

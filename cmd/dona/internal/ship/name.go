@@ -43,6 +43,8 @@ func (h History) Standing(v *donav1.VariantStatus) Standing {
 		return Unknown
 	case state == donav1.VariantStatus_STATE_SERVING, v.GetVariant() == h.Stable:
 		return Serving
+	case Withdrawn(v):
+		return Replaced
 	case state == donav1.VariantStatus_STATE_QUARANTINED, v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED:
 		return Rejected
 	case state == donav1.VariantStatus_STATE_RETIRED:
@@ -51,6 +53,16 @@ func (h History) Standing(v *donav1.VariantStatus) Standing {
 		return Pending
 	}
 	return Replaced
+}
+
+// WithdrawalReason starts the reason with which a later command aborts a rollout.
+const WithdrawalReason = "a later dona ship requested "
+
+// Withdrawn reports whether a version's rollout was aborted only because of a later command, which is
+// no verdict on it.
+func Withdrawn(v *donav1.VariantStatus) bool {
+	isAborted := v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED
+	return isAborted && strings.Contains(v.GetReason()+v.GetRollout().GetReason(), WithdrawalReason)
 }
 
 // FailedAsFirst reports whether a version crashed while its service had no other. The host does
@@ -70,8 +82,18 @@ func (d *Draft) ChooseName(ctx context.Context, chosen string, h History) (strin
 	if err != nil {
 		return "", 0, err
 	}
+	base := fingerprint[:nameLength]
+	if isStable, err := d.equalsStable(ctx, base, h); err != nil {
+		return "", 0, err
+	} else if isStable {
+		suffix, err := d.editsSuffix(ctx, h.Stable)
+		if suffix == "" {
+			return h.Stable, Serving, err
+		}
+		base += suffix
+	}
 	for attempt := 1; ; attempt++ {
-		name := fingerprint[:nameLength]
+		name := base
 		if attempt > 1 {
 			name += fmt.Sprint("-", attempt)
 		}
@@ -91,6 +113,37 @@ func (d *Draft) ChooseName(ctx context.Context, chosen string, h History) (strin
 	}
 }
 
+// equalsStable ignores a stable version with a chosen name, unless the draft only applies edits.
+func (d *Draft) equalsStable(ctx context.Context, base string, h History) (bool, error) {
+	isCandidate := d.AppliesEdits || strings.HasPrefix(h.Stable, base)
+	if !isCandidate || h.Stable == "" || !exists(d.site.recordFile(h.Stable)) {
+		return false, nil
+	}
+	conflict, err := d.conflict(ctx, h.Stable)
+	return conflict == "", err
+}
+
+// editsSuffix identifies the shared settings that the draft applies, or is empty if there are none.
+// Repeating a command thus continues its release, and correcting a rejected edit starts another.
+func (d *Draft) editsSuffix(ctx context.Context, stable string) (string, error) {
+	const length = 6
+	if !d.AppliesEdits {
+		return "", nil
+	}
+	if edits, err := d.site.PendingEdits(ctx, stable); len(edits) == 0 {
+		return "", err
+	}
+	shared, err := d.site.environment(ctx, sample)
+	if err != nil {
+		return "", err
+	}
+	hash, err := d.site.hash("edits", shared)
+	if err != nil {
+		return "", err
+	}
+	return "-" + hash[:length], nil
+}
+
 func (d *Draft) checkChosenName(ctx context.Context, name string, h History) (Standing, error) {
 	const advice = "choose another --variant"
 	s := d.site
@@ -107,6 +160,8 @@ func (d *Draft) checkChosenName(ctx context.Context, name string, h History) (St
 	}
 	standing := h.Standing(status)
 	switch {
+	case standing == Replaced && Withdrawn(status):
+		return 0, fmt.Errorf("the rollout of %s was aborted by a later command; %s", name, advice)
 	case standing == Replaced:
 		return 0, fmt.Errorf("%s has been replaced; %s, or return to it with: dona ship %s --back=%[1]s", name, advice, s.Service)
 	case standing == Serving && !s.Joined() && !exists(s.recordFile(name)):
@@ -123,7 +178,7 @@ func (d *Draft) conflict(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	if r == nil {
-		for _, file := range []string{s.Dir(name), s.ownFile(name)} {
+		for _, file := range []string{s.Dir(name), s.OwnFile(name)} {
 			if exists(file) {
 				return file + " exists, and dona ship did not install it", nil
 			}
@@ -136,8 +191,8 @@ func (d *Draft) conflict(ctx context.Context, name string) (string, error) {
 	if !exists(s.Dir(name)) { // its installation was interrupted
 		return "", nil
 	}
-	if own, err := readOptional(s.ownFile(name)); err != nil || !maps.Equal(values(own), values(d.settings)) {
-		return s.ownFile(name) + " has changed since it was installed", err
+	if own, err := readOptional(s.OwnFile(name)); err != nil || !maps.Equal(values(own), values(d.settings)) {
+		return s.OwnFile(name) + " has changed since it was installed", err
 	}
 	if digest, err := filetree.Digest(ctx, s.Dir(name)); err != nil || digest != r.Files {
 		return s.Dir(name) + " has changed since it was installed", ctx.Err()
@@ -145,20 +200,26 @@ func (d *Draft) conflict(ctx context.Context, name string) (string, error) {
 	return "", nil
 }
 
-// fingerprint identifies the draft's content and settings. It has a key, so that a version's name
-// cannot be used to guess a secret.
+// fingerprint identifies the draft's content and settings.
 func (d *Draft) fingerprint() (string, error) {
-	key, err := d.site.key()
+	content := d.Tree.Digest // it includes the links to persistent data
+	if d.Image != nil {
+		content = d.Image.ID
+		for _, m := range d.Image.Mounts {
+			content += "\x00" + m.Source + "\x00" + m.Target
+		}
+	}
+	return d.site.hash(content, values(d.settings))
+}
+
+// hash has a key, so that a version's name cannot be used to guess a secret.
+func (s *Site) hash(content string, variables map[string]string) (string, error) {
+	key, err := s.key()
 	if err != nil {
 		return "", err
 	}
-	content := d.Tree.Digest
-	if d.Image != nil {
-		content = d.Image.ID
-	}
 	mac := hmac.New(sha256.New, []byte(key))
 	fmt.Fprintln(mac, content)
-	variables := values(d.settings)
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		fmt.Fprintf(mac, "%s=%s\x00", name, variables[name])
 	}

@@ -25,6 +25,9 @@ const (
 var keptVersions = map[keepClass]int{promotedClass: 5, rejectedClass: 1, undecidedClass: 1}
 
 func classOf(v *donav1.VariantStatus) keepClass {
+	if Withdrawn(v) {
+		return undecidedClass
+	}
 	switch v.GetOutcome() {
 	case donav1.VariantStatus_OUTCOME_PROMOTED:
 		return promotedClass
@@ -108,6 +111,14 @@ func (s *Site) removeIfUnused(ctx context.Context, r *record) (removed bool, err
 		return false, err
 	}
 	if dir := s.Dir(r.name); exists(dir) {
+		lock, err := openLocked(dir, os.O_RDONLY)
+		if errors.Is(err, errLocked) { // by a task
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		defer lock.Close()
 		digest, err := filetree.Digest(ctx, dir)
 		if err != nil {
 			return false, err
@@ -127,7 +138,7 @@ func (s *Site) removeIfUnused(ctx context.Context, r *record) (removed bool, err
 		return false, err
 	}
 	if r.HasSettings {
-		if err := os.RemoveAll(s.ownFile(r.name)); err != nil {
+		if err := os.RemoveAll(s.OwnFile(r.name)); err != nil {
 			return false, err
 		}
 	}

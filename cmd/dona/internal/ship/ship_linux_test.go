@@ -118,9 +118,9 @@ func TestANameKeepsItsMeaning(t *testing.T) {
 	s.put(s.Dir(edited)+"/page", "edited")
 	s.install("two", "other", nil)
 	s.install("one", "configured", map[string]string{"A": "1"})
-	s.put(s.ownFile(s.install("one", "reconfigured", nil)), "A=1")
+	s.put(s.OwnFile(s.install("one", "reconfigured", nil)), "A=1")
 	s.put(s.Dir("mine")+"/page", "one")
-	s.put(s.ownFile("prepared"), "A=1")
+	s.put(s.OwnFile("prepared"), "A=1")
 	s.statuses["elsewhere"] = serving
 	for name, want := range map[string]string{
 		edited: "has changed", "other": "other content", "configured": "other content or settings", "reconfigured": "has changed",
@@ -141,13 +141,13 @@ func TestANameKeepsItsMeaning(t *testing.T) {
 func TestSettingsAreInherited(t *testing.T) {
 	s := newSite(t)
 	s.history.Stable = "v1"
-	s.put(s.ownFile("v1"), "KEY=old-secret\nKEPT='a\nKEY=b'")
+	s.put(s.OwnFile("v1"), "KEY=old-secret\nKEPT='a\nKEY=b'")
 	changes := map[string]string{"KEY": "new-secret"}
 	s.history.Stable = s.install("one", "", changes)
 	if again := s.install("one", "", changes); again != s.history.Stable {
 		t.Errorf("after its promotion, %s is named %s", s.history.Stable, again)
 	}
-	file := s.ownFile(s.install("two", "", nil))
+	file := s.OwnFile(s.install("two", "", nil))
 	text, err := readOptional(file)
 	check(t, err)
 	if !maps.Equal(values(text), map[string]string{"KEY": "new-secret", "KEPT": "a\nKEY=b"}) || strings.Contains(text, "old-secret") {
@@ -210,7 +210,7 @@ func TestPrune(t *testing.T) {
 	prune()
 	delete(s.units, s.migrationUnit())
 	prune("old", "old-rejected", "old-undecided")
-	if exists(s.ownFile("old")) || !exists(s.ownFile("p1")) {
+	if exists(s.OwnFile("old")) || !exists(s.OwnFile("p1")) {
 		t.Error("the settings must be deleted with their version, and only then")
 	}
 }

@@ -1,5 +1,6 @@
 // Package ship installs, starts and prunes the versions of a site that dona setup has prepared.
-// dona ship calls it, and adds the calls to the host.
+// It also runs other commands in those versions. dona ship and dona exec call it, and add the calls
+// to the host.
 //
 // A version passes through Draft, ChooseName, Install, Migrate and Start. Each step can be
 // interrupted and repeated, and none writes into an installed version.
@@ -36,23 +37,25 @@ type Site struct {
 	unit   template
 }
 
-// Open returns a site of this machine. note gets its progress and warnings.
-func Open(ctx context.Context, service string, note func(string)) (*Site, error) {
+// Open returns a site of this machine. command names the caller in errors, and note gets the site's
+// progress and warnings.
+func Open(ctx context.Context, command, service string, note func(string)) (*Site, error) {
 	if !exists("/run/systemd/system") {
-		return nil, errors.New("dona ship runs on a server that dona setup has prepared, as in: ssh root@SERVER dona ship")
+		return nil, fmt.Errorf("%s runs on a server that dona setup has prepared, as in: ssh root@SERVER %[1]s", command)
 	}
 	if os.Geteuid() != 0 {
-		return nil, errors.New("dona ship requires root; run it with sudo")
+		return nil, fmt.Errorf("%s requires root; run it with sudo", command)
 	}
 	settings, err := setup.Lookup(service)
 	if err != nil {
 		return nil, err
 	}
-	// The units use the local engine, whichever one the caller has selected.
-	engine := container.NewEngine(append(os.Environ(), "DOCKER_HOST=", "DOCKER_CONTEXT=default"))
-	s := &Site{Settings: settings, root: "/", run: runCommand, engine: engine, note: note, flush: flush}
+	s := &Site{Settings: settings, root: "/", run: runCommand, engine: container.NewEngine(engineEnv()), note: note, flush: flush}
 	return s, s.readTemplate(ctx)
 }
+
+// engineEnv selects the local engine, which the units use, whichever one the caller has selected.
+func engineEnv() []string { return append(os.Environ(), "DOCKER_HOST=", "DOCKER_CONTEXT=default") }
 
 func runCommand(ctx context.Context, command ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, command[0], command[1:]...).Output()
@@ -72,9 +75,12 @@ func (s *Site) warnf(format string, args ...any) { s.note("warning: " + fmt.Spri
 func (s *Site) versionsDir() string { return filepath.Join(s.root, "srv", s.Service) }
 func (s *Site) stateDir() string    { return filepath.Join(s.root, "etc/dona/ship", s.Service) }
 func (s *Site) runtimeDir() string  { return filepath.Join(s.root, "run/dona-ship", s.Service) }
-func (s *Site) sharedFile() string  { return filepath.Join(s.root, "etc/dona", s.Service+".env") }
 
-func (s *Site) ownFile(name string) string {
+// SharedFile returns the settings file that every version reads.
+func (s *Site) SharedFile() string { return filepath.Join(s.root, "etc/dona", s.Service+".env") }
+
+// OwnFile returns the settings file of one version, which overrides the shared one.
+func (s *Site) OwnFile(name string) string {
 	return filepath.Join(s.root, "etc/dona", s.Service+"@"+name+".env")
 }
 
@@ -103,7 +109,7 @@ func (s *Site) lock(ctx context.Context, name string) (io.Closer, error) {
 		if !errors.Is(err, errLocked) {
 			return lock, err
 		}
-		if attempt == 1 {
+		if attempt == 1 && name == versionsLock {
 			s.note("wait for another dona ship " + s.Service)
 		}
 		if err := backoff.Sleep(ctx, pollInterval); err != nil {

@@ -2,9 +2,13 @@ package ship
 
 import (
 	"errors"
+	"io/fs"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/container"
 )
 
 // openLocked opens a file or directory with an exclusive lock, or returns errLocked.
@@ -22,6 +26,27 @@ func openLocked(name string, flags int) (*os.File, error) {
 		return nil, errLocked
 	}
 	return nil, err
+}
+
+// openShared opens a directory with a lock that excludes only openLocked.
+func openShared(name string) (*os.File, error) {
+	dir, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_SH); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return dir, nil
+}
+
+// canWrite checks a directory's mode, and knows neither further groups nor access control lists.
+func canWrite(dir fs.FileInfo, as container.Owner) bool {
+	stat, ok := dir.Sys().(*syscall.Stat_t)
+	if !ok || as.User == 0 || int(stat.Uid) == as.User {
+		return true
+	}
+	return dir.Mode()&0o002 != 0 || int(stat.Gid) == as.Group && dir.Mode()&0o020 != 0
 }
 
 // freeSpace returns the bytes that users other than root can still write to a file system.

@@ -8,36 +8,41 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/container"
 	"github.com/dodona-project/dodona/internal/backoff"
 )
 
 // lastLines fits a stack trace and the messages of dona run that follow it.
 const lastLines = 60
 
+// sample stands for any version.
+const sample = "VERSION"
+
 // template has the properties of the site's unit, which may be edited or from an earlier release.
 type template struct {
-	user         string
-	group        int
+	user, home   string
+	uid, group   int
+	moreGroups   []string
+	umask        int
 	readsOwnFile bool
 }
 
 // Unit returns the name of a version's unit.
 func (s *Site) Unit(name string) string { return s.Service + "@" + name + ".service" }
 
-// properties joins the values of a property that has several.
+// properties returns the values of a property that has several on separate lines.
 func (s *Site) properties(ctx context.Context, unit, names string) (map[string]string, error) {
 	out, err := s.run(ctx, "systemctl", "show", "--property="+names, unit)
 	properties := map[string]string{}
 	for line := range strings.SplitSeq(out, "\n") {
 		name, value, _ := strings.Cut(line, "=")
-		properties[name] += value
+		properties[name] = strings.TrimPrefix(properties[name]+"\n"+value, "\n")
 	}
 	return properties, err
 }
 
 func (s *Site) readTemplate(ctx context.Context) error {
-	const sample = "VERSION"
-	unit, err := s.properties(ctx, s.Unit(sample), "LoadState,User,Group,WorkingDirectory,EnvironmentFiles")
+	unit, err := s.properties(ctx, s.Unit(sample), "LoadState,User,Group,SupplementaryGroups,UMask,WorkingDirectory,EnvironmentFiles")
 	switch {
 	case err != nil:
 		return err
@@ -47,33 +52,74 @@ func (s *Site) readTemplate(ctx context.Context) error {
 		return fmt.Errorf("%s does not run a version in %s, where dona ship installs it; restore its WorkingDirectory", s.Unit(""), s.Dir(sample))
 	}
 	s.unit.user = cmp.Or(unit["User"], "root")
-	s.unit.readsOwnFile = strings.Contains(unit["EnvironmentFiles"], s.ownFile(sample))
-	if s.unit.group, err = s.groupID(ctx, s.unit.user, unit["Group"]); err != nil {
-		return fmt.Errorf("cannot find the group of %s: %w", s.Unit(""), err)
+	s.unit.readsOwnFile = strings.Contains(unit["EnvironmentFiles"], s.OwnFile(sample))
+	s.unit.moreGroups = strings.Fields(unit["SupplementaryGroups"])
+	umask, umaskErr := strconv.ParseInt(cmp.Or(unit["UMask"], "022"), 8, 0)
+	s.unit.umask = int(umask)
+	if err := cmp.Or(umaskErr, s.readAccount(ctx, unit["Group"])); err != nil {
+		return fmt.Errorf("cannot find the user and group of %s: %w", s.Unit(""), err)
 	}
 	return nil
 }
 
-// groupID returns the user's own group if group is empty.
-func (s *Site) groupID(ctx context.Context, user, group string) (int, error) {
-	database, key, column := "group", group, 2
+// readAccount uses the user's own group if group is empty.
+func (s *Site) readAccount(ctx context.Context, group string) error {
+	account, err := s.getent(ctx, "passwd", s.unit.user)
+	if err != nil {
+		return err
+	}
+	if len(account) > 5 {
+		s.unit.home = account[5]
+	}
+	if s.unit.uid, err = strconv.Atoi(account[2]); err != nil {
+		return err
+	}
 	if group == "" {
-		database, key, column = "passwd", user, 3
+		s.unit.group, err = strconv.Atoi(account[3])
+	} else {
+		s.unit.group, err = s.groupID(ctx, group)
 	}
-	entry, err := s.run(ctx, "getent", database, key)
-	fields := strings.Split(entry, ":")
-	if err != nil || len(fields) <= column {
-		return 0, fmt.Errorf("%s is not in the %s database", key, database)
-	}
-	return strconv.Atoi(fields[column])
+	return err
 }
 
-type unitState struct{ running, enabled bool }
+func (s *Site) groupID(ctx context.Context, group string) (int, error) {
+	entry, err := s.getent(ctx, "group", group)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(entry[2])
+}
+
+// getent returns at least four fields.
+func (s *Site) getent(ctx context.Context, database, key string) ([]string, error) {
+	entry, err := s.run(ctx, "getent", database, key)
+	fields := strings.Split(entry, ":")
+	if err != nil || len(fields) < 4 {
+		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%s is not in the %s database", key, database))
+	}
+	return fields, nil
+}
+
+type unitState struct{ running, starting, enabled bool }
 
 func (s *Site) unitState(ctx context.Context, unit string) (unitState, error) {
 	p, err := s.properties(ctx, unit, "ActiveState,UnitFileState,Job")
 	stopped := p["ActiveState"] == "inactive" || p["ActiveState"] == "failed"
-	return unitState{running: !stopped || p["Job"] != "", enabled: strings.HasPrefix(p["UnitFileState"], "enabled")}, err
+	return unitState{
+		running: !stopped || p["Job"] != "", starting: p["ActiveState"] == "activating", enabled: strings.HasPrefix(p["UnitFileState"], "enabled"),
+	}, err
+}
+
+// IsStarting reports whether a version has been started, and has not been healthy since.
+func (s *Site) IsStarting(ctx context.Context, name string) (bool, error) {
+	state, err := s.unitState(ctx, s.Unit(name))
+	return state.starting, err
+}
+
+// IsUp reports whether a version has been healthy since its start, and would start at the next boot.
+func (s *Site) IsUp(ctx context.Context, name string) (bool, error) {
+	state, err := s.unitState(ctx, s.Unit(name))
+	return state.running && !state.starting && state.enabled, err
 }
 
 // InUse reports whether a version is running, or would start at the next boot.
@@ -91,8 +137,17 @@ func (s *Site) Start(ctx context.Context, name string) (<-chan error, error) {
 	if err := s.do(ctx, "systemctl", "enable", s.Unit(name)); err != nil {
 		return nil, err
 	}
+	stuck, err := s.isStuck(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	verb := "start"
+	if stuck {
+		verb = "restart"
+		s.note("restart " + s.Unit(name) + ", which is not healthy yet and has outdated settings")
+	}
 	started := make(chan error, 1)
-	go func() { started <- s.do(ctx, "systemctl", "start", s.Unit(name)) }()
+	go func() { started <- s.do(ctx, "systemctl", verb, s.Unit(name)) }()
 	return started, nil
 }
 
@@ -115,13 +170,26 @@ func (s *Site) awaitRetirement(ctx context.Context, name string) error {
 	return nil
 }
 
-// LastLines returns the end of a version's log, without the values of its settings.
-func (s *Site) LastLines(ctx context.Context, name string) ([]string, error) {
+// LastLines returns the end of a unit's log, without the values of a version's settings.
+func (s *Site) LastLines(ctx context.Context, unit, name string) ([]string, error) {
 	redactor, err := s.redactor(name)
 	if err != nil {
 		return nil, err
 	}
 	_ = s.do(ctx, "journalctl", "--sync") // without it, only the newest lines can be missing
-	out, err := s.run(ctx, "journalctl", "--quiet", "--all", "--output=cat", fmt.Sprint("--lines=", lastLines), "--unit="+s.Unit(name))
-	return strings.FieldsFunc(redactor.Replace(out), func(r rune) bool { return r == '\n' }), err
+	out, err := s.run(ctx, "journalctl", "--quiet", "--all", "--output=cat", fmt.Sprint("--lines=", lastLines), "--unit="+unit)
+	return strings.FieldsFunc(redactor.redact(out), func(r rune) bool { return r == '\n' }), err
+}
+
+// ContainerPort returns the port on which a version must listen in its container, or "" for a directory.
+func (s *Site) ContainerPort(ctx context.Context, name string) (string, error) {
+	image, err := container.ReadImage(s.Dir(name))
+	if image == nil {
+		return "", err
+	}
+	spec, err := s.installedSpec(ctx, image, name)
+	if err != nil {
+		return "", err
+	}
+	return spec.Port(), nil
 }

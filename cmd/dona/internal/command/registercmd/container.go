@@ -36,6 +36,10 @@ func openContainer(ctx context.Context, a *cliapp.App, service, variant string) 
 	if c.spec, err = c.engine.NewSpec(ctx, service, image, variables); err != nil {
 		return nil, err
 	}
+	// docker image prune -a removes the tag of an image that is in use, and users' own units refer to it.
+	if err := c.engine.Keep(ctx, image, container.Tag(service, variant)); err != nil {
+		a.Warnf("cannot tag the image: %v", err)
+	}
 	return c, c.engine.Remove(ctx, c.name)
 }
 

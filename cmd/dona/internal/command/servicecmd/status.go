@@ -9,7 +9,6 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
-	"github.com/dodona-project/dodona/cmd/dona/internal/sharedenv"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -50,8 +49,7 @@ func statusCommand(a *cliapp.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			reply.Warnings = append(reply.Warnings, sharedenv.LostSettings(reply.GetRollout())...)
-			return a.Print(reply, func() []string { return a.Style().Status(reply) })
+			return a.Print(reply, addLocalState(a, args[0], reply))
 		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "watch for changes")
@@ -126,11 +124,11 @@ func statusesOf(c *cliapp.Conn, list *donav1.ListServicesReply) (all []*donav1.S
 
 func watchStatus(a *cliapp.App, c *cliapp.Conn, service string) error {
 	return a.WatchStatus(c, service, func(reply *donav1.StatusReply) (bool, error) {
-		reply.Warnings = append(reply.Warnings, sharedenv.LostSettings(reply.GetRollout())...)
+		text := addLocalState(a, service, reply)
 		if a.JSON {
 			return false, a.PrintProto(reply)
 		}
-		return false, a.Draw(a.Style().Status(reply))
+		return false, a.Draw(text())
 	})
 }
 

@@ -26,6 +26,7 @@ const maxInvitation = 1 << 20
 type options struct {
 	setup.Request
 	join    string
+	workers []string
 	browser bool
 	dryRun  bool
 }
@@ -48,6 +49,7 @@ You can repeat the command, which remembers its settings. Your own settings in /
 override them. With another SERVICE and --domain, it adds a site behind the same proxy.`,
 		Example: `  dona setup web --domain example.com --health /up -- gunicorn --threads 8 -b '0.0.0.0:{port}' app:app
   dona setup web --domain example.com --health /up --engine docker
+  dona setup web --persist uploads --worker 'queue=python3 manage.py work'
   dona setup web --advertise 10.0.0.1 --invite
   dona setup web --join INVITATION --start v2
   dona setup blog --domain blog.example.com -- ./serve
@@ -76,6 +78,9 @@ override them. With another SERVICE and --domain, it adds a site behind the same
 	f.BoolVar(&o.browser, "browser", false, "open the pages of each new version in Chromium, which you must install first; with false, only follow links")
 	f.StringVar(&o.Engine, "engine", "", "docker runs the images that dona ship installs, and none runs directories (default: none)")
 	f.StringVar(&o.Port, "port", "", "HTTP port inside the container, or none (default: the only one that the image exposes)")
+	f.StringArrayVar(&o.Persist, "persist", nil, "`PATH` of a directory in the application that is writable and shared by its versions, or none; repeatable")
+	f.StringArrayVar(&o.workers, "worker", nil, "`NAME=COMMAND` of a process that always runs the stable version, or none; repeatable")
+	f.DurationVar(&o.WorkerStopTimeout, "worker-stop-timeout", 0, "time that a worker has to finish its job after SIGTERM (default: 2m)")
 	f.StringVar(&o.ACMEURL, "acme-url", "", "ACME directory of the CA (default: Let's Encrypt)")
 	f.StringVar(&o.ACMEEmail, "acme-email", "", "contact address for the CA, or none")
 	f.BoolVar(&o.AccessLog, "access-log", false, "log every request to the journal of dona-proxy")
@@ -93,7 +98,7 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 	flags.Visit(func(f *pflag.Flag) {
 		if value := f.Value.String(); value == "" || value == "[]" { // usually an unset shell variable
 			err = fmt.Errorf("--%s must not be empty", f.Name)
-			if slices.Contains([]string{"health", "acme-email", "trusted-proxy", "engine", "port"}, f.Name) {
+			if slices.Contains([]string{"health", "acme-email", "trusted-proxy", "engine", "port", "persist", "worker"}, f.Name) {
 				err = fmt.Errorf("%w; to clear it, specify none", err)
 			}
 		} else if f.Name == "host" || f.Name == "identity" {
@@ -104,6 +109,9 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 		return err
 	}
 	o.Advertise, o.SetsAccessLog = strings.ToLower(o.Advertise), flags.Changed("access-log")
+	if err := o.completeApplication(flags); err != nil {
+		return err
+	}
 	switch {
 	case o.browser:
 		o.Explore = explore.Browser
@@ -131,6 +139,18 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 		}
 	}
 	return o.Validate()
+}
+
+func (o *options) completeApplication(flags *pflag.FlagSet) (err error) {
+	o.SetsPersist, o.SetsWorkers = flags.Changed("persist"), flags.Changed("worker")
+	if flags.Changed("worker-stop-timeout") && o.WorkerStopTimeout <= 0 {
+		return fmt.Errorf("--worker-stop-timeout must be positive, got %s", o.WorkerStopTimeout)
+	}
+	if o.Persist, err = setup.ParsePersist(o.Persist); err != nil {
+		return err
+	}
+	o.Workers, err = setup.ParseWorkers(o.workers)
+	return err
 }
 
 // result is the output with --json.

@@ -29,15 +29,42 @@ func (r *release) goBack(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := r.prepareReturn(ctx); err != nil {
+		return err
+	}
 	if r.site.Joined() {
-		return r.withinMaxWait(ctx, r.followFirstMachine)
+		return r.followFirstMachine(ctx)
 	}
 	r.note("roll back to " + r.name)
 	request := &donav1.ControlRolloutRequest{Action: donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO, Variant: r.name, Reason: "dona ship --back"}
 	if err := r.control("rollback", request); err != nil {
 		return err
 	}
-	return r.withinMaxWait(ctx, r.completeRollback)
+	if err := r.takePrecedence(ctx); err != nil {
+		return err
+	}
+	if err := r.abortOthers(ctx); err != nil {
+		return err
+	}
+	return r.completeRollback(ctx)
+}
+
+func (r *release) prepareReturn(ctx context.Context) error {
+	if err := r.checkLaterClaim(); err != nil {
+		return err
+	}
+	from := r.history.Stable
+	if from != r.name || r.site.Joined() {
+		return r.warnAboutReturn(from)
+	}
+	reply, err := r.conn.Status(r.service)
+	if err != nil {
+		return err
+	}
+	if rollout := reply.GetRollout(); inProgress(rollout) {
+		return r.warnAboutReturn(rollout.GetCanaryVariant())
+	}
+	return errors.Join(r.noteIfLive(ctx), r.warnAboutReturn(from))
 }
 
 // chooseEarlierVersion defaults to the stable version of the latest rollout, so that repeating the
@@ -71,19 +98,24 @@ func (r *release) completeRollback(ctx context.Context) error {
 	if err := r.startAndAwaitHealth(ctx); err != nil {
 		return fmt.Errorf("%w; the rollback waits until it is healthy, or until you ship another version", err)
 	}
+	if err := r.awaitReturn(ctx); err != nil {
+		return err
+	}
+	return r.confirmServing(ctx)
+}
+
+// awaitReturn waits for a rollback or abort that was deferred until the version is healthy.
+func (r *release) awaitReturn(ctx context.Context) error {
 	var rollout *donav1.RolloutStatus
 	complete, err := awaitHost(ctx, func() (bool, error) {
 		reply, err := r.conn.Status(r.service)
 		rollout = reply.GetRollout()
-		return !inProgress(rollout), err
+		return !isDeferred(rollout), err
 	})
-	if err != nil {
-		return err
-	}
-	if !complete {
+	if err == nil && !complete {
 		return fmt.Errorf("the rollback to %s has not completed: %s", r.name, rollout.GetReason())
 	}
-	return r.confirmServing(ctx)
+	return err
 }
 
 // followFirstMachine starts a version to which the first machine has already returned.

@@ -73,5 +73,6 @@ func (r *release) stopIfReplaced(ctx context.Context, name string) error {
 	if standing := r.history.Standing(v); standing != ship.Replaced && standing != ship.Rejected {
 		return nil
 	}
+	r.changed = true
 	return r.step("stop "+r.site.Unit(name), func() error { return r.site.Stop(ctx, name) })
 }

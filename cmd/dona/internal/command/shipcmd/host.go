@@ -10,23 +10,35 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+// remoteFlags would select another host than the site's.
+var remoteFlags = []string{"host", "identity", "api-token-file", "ca-file"}
+
+// A siteHost is a site of this machine, and the connection to its host.
+type siteHost struct {
+	app  *cliapp.App
+	site *ship.Site
+	conn *cliapp.Conn
+}
+
+func (h *siteHost) note(text string) { h.app.Note(render.Clean(text)) }
+
 // selectHost ignores the caller's variables, which may be for another cluster. An added machine has
 // only the site's identity, which can read the status of a variant and control nothing.
-func (r *release) selectHost() {
-	getenv := r.app.Getenv
-	r.app.Getenv = func(name string) string {
+func (h *siteHost) selectHost() {
+	getenv := h.app.Getenv
+	h.app.Getenv = func(name string) string {
 		if strings.HasPrefix(name, "DONA_") || name == "SPIFFE_ENDPOINT_SOCKET" {
 			return ""
 		}
 		return getenv(name)
 	}
-	if r.site.Joined() {
-		r.app.Host, r.app.Identity = r.site.Access()
+	if h.site.Joined() {
+		h.app.Host, h.app.Identity = h.site.Access()
 	}
 }
 
-func (r *release) status(name string) (status *donav1.VariantStatus, err error) {
-	err = r.conn.WatchVariant(r.service, name, func(v *donav1.VariantStatus) (bool, error) {
+func (h *siteHost) status(name string) (status *donav1.VariantStatus, err error) {
+	err = h.conn.WatchVariant(h.site.Service, name, func(v *donav1.VariantStatus) (bool, error) {
 		status = v
 		return true, nil
 	})
@@ -41,18 +53,18 @@ func (r *release) readHistory() error {
 	return err
 }
 
-func (r *release) stable() (string, error) {
-	if !r.site.Joined() {
-		reply, err := r.conn.StatusIfExists(r.service)
+func (h *siteHost) stable() (string, error) {
+	if !h.site.Joined() {
+		reply, err := h.conn.StatusIfExists(h.site.Service)
 		return render.StableVariant(reply), err
 	}
-	names, err := r.site.Versions()
+	names, err := h.site.Versions()
 	if err != nil {
 		return "", err
 	}
 	lastStep := "" // a stable version whose canary has all traffic
 	for _, name := range names {
-		switch v, err := r.status(name); {
+		switch v, err := h.status(name); {
 		case err != nil:
 			return "", err
 		case v.GetState() == donav1.VariantStatus_STATE_SERVING:
@@ -64,9 +76,9 @@ func (r *release) stable() (string, error) {
 	return lastStep, nil
 }
 
-func (r *release) control(operation string, request *donav1.ControlRolloutRequest) error {
-	request.Service = r.service
-	_, err := cliapp.Call(r.conn, operation+" "+r.service, r.conn.Control.ControlRollout, request)
+func (h *siteHost) control(operation string, request *donav1.ControlRolloutRequest) error {
+	request.Service = h.site.Service
+	_, err := cliapp.Call(h.conn, operation+" "+h.site.Service, h.conn.Control.ControlRollout, request)
 	return err
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -23,9 +24,8 @@ const errorKind = "SHIP"
 type release struct {
 	options
 	Borrowed
-	app     *cliapp.App
-	site    *ship.Site
-	conn    *cliapp.Conn
+	siteHost
+	ticket  ship.Ticket
 	changes map[string]string // of --env-file
 
 	lock     io.Closer    // nil unless it is held
@@ -33,45 +33,115 @@ type release struct {
 	name     string       // of the version
 	standing ship.Standing
 	apply    func() error // of --file; nil if there is nothing left to apply
+
+	wasLive bool     // the version already served, and ran on this machine
+	changed bool     // this command has done more than to confirm that
+	notLive []string // variables
 }
 
-// result is the last line with --json.
+// result is the last line with --json. Scripts match its text from "service" to the end, so newer
+// fields come first.
 type result struct {
+	Unchanged bool     `json:"unchanged,omitempty"`
+	NotLive   []string `json:"not_live,omitempty"`
+
 	Service string   `json:"service"`
 	Variant string   `json:"variant"`
 	Result  string   `json:"result"`
 	Pruned  []string `json:"pruned,omitempty"`
 }
 
-func (r *release) run(ctx context.Context, flags *pflag.FlagSet) (err error) {
+// run cancels the release after --max-wait. The host would report a deadline as a failure.
+func (r *release) run(ctx context.Context, flags *pflag.FlagSet) error {
+	limited, expire := context.WithCancel(ctx)
+	defer expire()
+	if r.maxWait > 0 {
+		defer time.AfterFunc(r.maxWait, expire).Stop()
+	}
+	err := r.perform(limited, flags)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return cliapp.WaitExpired(r.service, r.maxWait)
+	}
+	return err
+}
+
+// interruptible returns a reader whose reads fail once ctx has ended, even if its source has stalled.
+func interruptible(ctx context.Context, source io.Reader) io.Reader {
+	reader, sink := io.Pipe()
+	context.AfterFunc(ctx, func() { sink.CloseWithError(ctx.Err()) })
+	go func() {
+		_, err := io.Copy(sink, source)
+		sink.CloseWithError(err)
+	}()
+	return reader
+}
+
+func (r *release) perform(ctx context.Context, flags *pflag.FlagSet) (err error) {
+	if r.envFile == stdin || r.serviceFile == stdin {
+		r.app.Stdin = interruptible(ctx, r.app.Stdin)
+	}
 	if r.changes, err = r.readChanges(r.app); err != nil {
 		return err
 	}
-	if r.site, err = ship.Open(ctx, r.service, r.note); err != nil {
+	if r.site, err = ship.Open(ctx, "dona ship", r.service, r.note); err != nil {
 		return cliapp.Configf("%v", err)
 	}
 	if err := r.checkSite(r.site, flags); err != nil {
 		return err
 	}
+	if r.ticket, err = r.site.TakeTicket(ctx); err != nil {
+		return failure(r.service, err)
+	}
 	r.selectHost()
 	return r.app.WithHost(ctx, func(c *cliapp.Conn) error {
 		r.conn = c
-		perform := r.goForward
+		move := r.goForward
 		if r.back != "" {
-			perform = r.goBack
+			move = r.goBack
 		}
-		err := perform(ctx)
+		err := move(ctx)
 		r.unlock()
+		if err == nil {
+			err = r.confirmLive(ctx)
+		}
 		pruned := r.prune(ctx)
 		if err != nil {
 			return failure(r.service, err)
 		}
-		if r.site.Joined() {
-			line := fmt.Sprintf("%s: %s has started; the verdict is on %s", r.service, r.name, r.site.Remote)
-			return r.app.PrintResult(result{r.service, r.name, "started", pruned}, line)
-		}
-		return r.app.PrintResult(result{r.service, r.name, "serving", pruned}, r.service+": "+r.name+" is serving")
+		return r.printResult(pruned)
 	})
+}
+
+// confirmLive checks the parts of the site that the host does not know about.
+func (r *release) confirmLive(ctx context.Context) error {
+	if r.site.Joined() {
+		return r.reportEdits(ctx)
+	}
+	if err := r.site.RememberStable(r.name); err != nil {
+		r.app.Warnf("%v", err)
+	}
+	if err := r.site.CheckProxy(ctx); err != nil {
+		return fmt.Errorf("%s is the stable version, but %w; nothing was rolled back; see: systemctl status dona-proxy.socket dona-proxy %s", r.name, err, r.site.Unit(r.name))
+	}
+	if err := r.awaitWorkers(ctx); err != nil {
+		return err
+	}
+	return r.reportEdits(ctx)
+}
+
+func (r *release) printResult(pruned []string) error {
+	last := result{Service: r.service, Variant: r.name, Result: "serving", Pruned: pruned, Unchanged: r.wasLive && !r.changed, NotLive: r.notLive}
+	switch {
+	case last.Unchanged:
+		r.note("nothing changed: " + r.name + " was already serving")
+	case r.wasLive:
+		r.note("no version was released: " + r.name + " was already serving")
+	}
+	if r.site.Joined() {
+		last.Result = "started"
+		return r.app.PrintResult(last, fmt.Sprintf("%s: %s has started; the verdict is on %s", r.service, r.name, r.site.Remote))
+	}
+	return r.app.PrintResult(last, r.service+": "+r.name+" is serving")
 }
 
 func (r *release) goForward(ctx context.Context) error {
@@ -81,11 +151,16 @@ func (r *release) goForward(ctx context.Context) error {
 	if r.standing == ship.Rejected {
 		return r.repeatVerdict(ctx)
 	}
-	if r.before != "" {
-		const description = "run the --before command"
-		r.note(description)
-		if err := r.site.Migrate(ctx, r.name, r.before, r.quote); err != nil {
-			return failure(description, err)
+	if err := r.warnAboutLostSettings(); err != nil {
+		return err
+	}
+	steps := []func(context.Context) error{r.migrate, r.takePrecedence}
+	if r.standing == ship.Serving { // another version could be promoted during the migration
+		steps = []func(context.Context) error{r.noteIfLive, r.takePrecedence, r.abortOthers, r.migrate}
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
 		}
 	}
 	// The first version creates the service with its rollout settings, so the file follows it.
@@ -97,13 +172,29 @@ func (r *release) goForward(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := r.withinMaxWait(ctx, r.startAndWatch); err != nil {
+	if err := r.startAndWatch(ctx); err != nil {
 		return err
 	}
 	if err := r.applyFile(); err != nil {
 		return err
 	}
 	return r.stopFallbacks(ctx)
+}
+
+func (r *release) noteIfLive(ctx context.Context) (err error) {
+	r.wasLive, err = r.site.IsUp(ctx, r.name)
+	return err
+}
+
+func (r *release) migrate(ctx context.Context) error {
+	const description = "run the --before command"
+	if r.before == "" {
+		return nil
+	}
+	r.note(description)
+	ran, err := r.site.Migrate(ctx, r.name, r.before, r.quote)
+	r.changed = r.changed || ran
+	return failure(description, err)
 }
 
 // install names the version, and installs it unless it has been rejected. It takes the lock.
@@ -131,6 +222,10 @@ func (r *release) install(ctx context.Context) error {
 	if err := r.prepareFile(draft); err != nil {
 		return err
 	}
+	if err := draft.Persist(ctx); err != nil {
+		return failure("prepare the persistent paths", err)
+	}
+	draft.AppliesEdits = r.applyEdits
 	name, standing, err := draft.ChooseName(ctx, r.variant, r.history)
 	if err != nil {
 		return err
@@ -138,6 +233,9 @@ func (r *release) install(ctx context.Context) error {
 	r.name, r.standing = name, standing
 	if standing == ship.Rejected {
 		return nil
+	}
+	if err := r.checkLaterClaim(); err != nil {
+		return err
 	}
 	return r.step("install "+r.site.Dir(name)+" ("+describe(draft)+")", func() error { return draft.Install(ctx, name) })
 }
@@ -179,7 +277,12 @@ func (r *release) inherit(ctx context.Context, draft *ship.Draft) error {
 			return err
 		}
 	}
-	return r.step("check the settings", func() error { return draft.Configure(ctx, stable, r.changes) })
+	const description = "check the settings"
+	r.note(description)
+	if err := r.site.CheckSettings(stable); err != nil {
+		return cliapp.Configf("%s: %v", description, err)
+	}
+	return failure(description, draft.Configure(ctx, stable, r.changes))
 }
 
 func describe(draft *ship.Draft) string {
@@ -216,7 +319,7 @@ func (r *release) applyFile() error {
 	if apply == nil {
 		return nil
 	}
-	r.apply = nil
+	r.apply, r.changed = nil, true
 	r.note("apply the service file")
 	return apply()
 }
@@ -247,8 +350,6 @@ func (r *release) unlock() {
 		r.lock = nil
 	}
 }
-
-func (r *release) note(text string) { r.app.Note(render.Clean(text)) }
 
 // quote prints a line of the application's output.
 func (r *release) quote(line string) {

@@ -1,5 +1,6 @@
 // Package shipcmd implements dona ship, which installs a version with package ship, and follows its
-// release on the host. Package cli adds it to the command tree.
+// release on the host. It also implements dona exec, which runs commands in such versions. Package cli
+// adds both to the command tree.
 package shipcmd
 
 import (
@@ -40,6 +41,7 @@ type options struct {
 	before, skipChecks     string
 	pull, noFallback       bool
 	exitOnApproval         bool
+	applyEdits             bool
 	maxWait                time.Duration
 }
 
@@ -50,14 +52,15 @@ func Command(a *cliapp.App, borrowed Borrowed) *cobra.Command {
 		Use:   "ship SERVICE [DIR]",
 		Short: "Install a directory or an image on this server and release it; exit 0 if it serves",
 		Long: `Install DIR, a tar archive from stdin (-) or --image as a version of a site, start it,
-and wait for the verdict. With only --env-file, the stable version's content is used. Run it as
-root on a machine that dona setup has prepared.
+and wait for the verdict. With only --env-file or --apply-edits, the stable version's content is
+used. Run it as root on a machine that dona setup has prepared.
 
 The version is named after its content and settings, so you can repeat an interrupted
-command. Old versions that this command installed are deleted.
+command. The last command wins over earlier ones that are still in progress. Old versions
+that this command installed are deleted.
 
-Exit codes: 0 it serves, 1 it failed or was rolled back, 7 superseded, 8 approval required,
-9 no host was available, 10 --max-wait expired.`,
+Exit codes: 0 it serves through the proxy, 1 it failed or was rolled back, 7 superseded,
+8 approval required, 9 no host was available, 10 --max-wait expired.`,
 		Example: `  dona ship web --image registry.example.com/web:latest
   tar -cC build . | ssh root@example.com dona ship web -
   dona ship web ./build --before 'python3 manage.py migrate'
@@ -86,7 +89,7 @@ Exit codes: 0 it serves, 1 it failed or was rolled back, 7 superseded, 8 approva
 			if err := cmp.Or(o.checkValues(flags), o.checkCombination(flags), o.checkStdin(a)); err != nil {
 				return err
 			}
-			r := &release{options: o, Borrowed: borrowed, app: a}
+			r := &release{options: o, Borrowed: borrowed, siteHost: siteHost{app: a}}
 			return r.run(cmd.Context(), flags)
 		},
 	}
@@ -94,6 +97,7 @@ Exit codes: 0 it serves, 1 it failed or was rolled back, 7 superseded, 8 approva
 	f.StringVar(&o.image, "image", "", "`REF` of the container image to release; requires dona setup --engine docker")
 	f.BoolVar(&o.pull, "pull", true, "pull the image with root's registry login; with false, use the local one")
 	f.StringVar(&o.envFile, "env-file", "", "`FILE` with NAME=VALUE lines to add to the stable version's own settings, or - for stdin")
+	f.BoolVar(&o.applyEdits, "apply-edits", false, "release a new version if SERVICE.env or the flags of dona setup have changed since the stable version started")
 	f.StringVar(&o.variant, "variant", "", "`NAME` of the version (default: derived from its content and settings)")
 	f.StringVarP(&o.serviceFile, "file", "f", "", "service `FILE` to apply before the version starts: a path in the shipped files or on this machine, or - for stdin")
 	f.StringVar(&o.before, "before", "", "shell `COMMAND` to run once before the version starts, such as a migration")
@@ -102,7 +106,7 @@ Exit codes: 0 it serves, 1 it failed or was rolled back, 7 superseded, 8 approva
 	f.StringVar(&o.back, "back", "", "roll back to the version `NAME`, or without a name to the previous one, and start it if it has stopped")
 	f.Lookup("back").NoOptDefVal = previous
 	f.BoolVar(&o.exitOnApproval, "exit-on-approval", false, "exit 8 when a step awaits approval")
-	f.DurationVar(&o.maxWait, "max-wait", 0, "exit 10 if there is no result this long after the start (default: no limit)")
+	f.DurationVar(&o.maxWait, "max-wait", 0, "exit 10 if the whole command, with its upload and --before, takes longer than this (default: no limit)")
 	return cmd
 }
 
@@ -142,8 +146,8 @@ func (o *options) checkValues(flags *pflag.FlagSet) (err error) {
 }
 
 func (o *options) checkCombination(flags *pflag.FlagSet) error {
-	remote := firstSet(flags, "host", "identity", "api-token-file", "ca-file")
-	forward := firstSet(flags, "image", "env-file", "variant", "file", "before", "skip-checks", "no-fallback")
+	remote := firstSet(flags, remoteFlags...)
+	forward := firstSet(flags, "image", "env-file", "apply-edits", "variant", "file", "before", "skip-checks", "no-fallback")
 	switch {
 	case remote != "":
 		return cliapp.Usagef("%s does not apply to dona ship; run it on the server, as in: ssh root@SERVER dona ship", remote)
@@ -153,8 +157,8 @@ func (o *options) checkCombination(flags *pflag.FlagSet) error {
 		return cliapp.Usagef("--back cannot be combined with %s", forward)
 	case o.source != "" && o.image != "":
 		return cliapp.Usagef("specify either --image or %s; over SSH, a command or a reason requires two pairs of quotes", limits.Quote(o.source))
-	case o.source+o.image+o.envFile+o.back == "":
-		return cliapp.Usagef("specify a directory, - for an archive on stdin, --image, --env-file or --back; see dona ship --help")
+	case o.source+o.image+o.envFile+o.back == "" && !o.applyEdits:
+		return cliapp.Usagef("specify a directory, - for an archive on stdin, --image, --env-file or --back, or --apply-edits; see dona ship --help")
 	case flags.Changed("pull") && o.image == "":
 		return cliapp.Usagef("--pull requires --image")
 	}

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/container"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
 	"github.com/dodona-project/dodona/internal/backoff"
@@ -21,21 +23,10 @@ const (
 
 	// hostPatience is how long the host may take to act on a start or a crash.
 	hostPatience = 30 * time.Second
-)
 
-// withinMaxWait cancels do after --max-wait. The host would report a deadline as a failure.
-func (r *release) withinMaxWait(ctx context.Context, do func(context.Context) error) error {
-	limited, expire := context.WithCancel(ctx)
-	defer expire()
-	if r.maxWait > 0 {
-		defer time.AfterFunc(r.maxWait, expire).Stop()
-	}
-	err := do(limited)
-	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		return cliapp.WaitExpired(r.service, r.maxWait)
-	}
-	return err
-}
+	// startPatience is how long a start may take before its details are shown.
+	startPatience = 20 * time.Second
+)
 
 // awaitHost polls until done returns true or an error, for at most hostPatience.
 func awaitHost(ctx context.Context, done func() (bool, error)) (bool, error) {
@@ -55,7 +46,7 @@ func (r *release) startAndWatch(ctx context.Context) error {
 	}
 	start := r.startCanary
 	if r.standing == ship.Serving {
-		start = r.startAndAwaitHealth
+		start = r.startStable
 	}
 	if err := start(ctx); err != nil {
 		return err
@@ -64,6 +55,13 @@ func (r *release) startAndWatch(ctx context.Context) error {
 		return err
 	}
 	return r.confirmServing(ctx)
+}
+
+func (r *release) startStable(ctx context.Context) error {
+	if err := r.startAndAwaitHealth(ctx); err != nil {
+		return err
+	}
+	return r.awaitReturn(ctx)
 }
 
 func (r *release) start(ctx context.Context) (<-chan error, error) {
@@ -78,10 +76,32 @@ func (r *release) startAndAwaitHealth(ctx context.Context) error {
 		return err
 	}
 	r.unlock()
-	if err := r.app.Busy("waiting for the health check", func() error { return <-started }); err != nil {
+	waiting, stop := context.WithCancel(ctx)
+	var helper sync.WaitGroup
+	helper.Go(func() { r.explainSlowStart(waiting) })
+	err = r.app.Busy("waiting for the health check", func() error { return <-started })
+	stop()
+	helper.Wait()
+	if err != nil {
 		return r.failedStart(ctx)
 	}
 	return nil
+}
+
+// explainSlowStart prints what is known about a version that is not healthy after startPatience.
+func (r *release) explainSlowStart(ctx context.Context) {
+	if backoff.Sleep(ctx, startPatience) != nil {
+		return
+	}
+	if starting, _ := r.site.IsStarting(ctx, r.name); !starting { // the release itself reports errors
+		return
+	}
+	r.printLastLines(ctx, r.site.Unit(r.name))
+	advice := "if its command or health path is wrong, correct that with dona setup " + r.service
+	if port, _ := r.site.ContainerPort(ctx, r.name); port != "" {
+		advice = fmt.Sprintf("it must listen on 0.0.0.0:%s in its container; if that or its health path is wrong, pass --port or --health to dona setup %s", port, r.service)
+	}
+	r.note(r.name + " is not healthy yet; " + advice + ", and repeat this command")
 }
 
 // startCanary keeps the lock until the host knows the version, so that releases supersede each
@@ -129,47 +149,79 @@ func (r *release) failedStart(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r.printLastLines(ctx)
+	r.printLastLines(ctx, r.site.Unit(r.name))
 	return fmt.Errorf("%s did not start; see journalctl -u %s", r.name, r.site.Unit(r.name))
 }
 
-func (r *release) printLastLines(ctx context.Context) {
-	lines, err := r.site.LastLines(ctx, r.name)
-	if err != nil {
+func (r *release) printLastLines(ctx context.Context, unit string) {
+	lines, err := r.site.LastLines(ctx, unit, r.name)
+	if err != nil && ctx.Err() == nil {
 		r.app.Warnf("cannot read the log of %s: %v", r.name, err)
 	}
 	if len(lines) > 0 {
-		r.note("the last lines of " + r.site.Unit(r.name) + ":")
+		r.note("the last lines of " + unit + ":")
 	}
 	for _, line := range lines {
 		r.quote(line)
 	}
+	if r.site.Engine != "" && requiresPID1.MatchString(strings.Join(lines, "\n")) {
+		r.note("this image has its own init process; release it with --env-file, and add --init=false to " + container.ArgsVariable + " in that file")
+	}
 }
+
+// requiresPID1 matches the messages of s6-overlay and similar programs.
+var requiresPID1 = regexp.MustCompile(`(?i)(only|must) (be )?run as (pid|process) 1\b`)
 
 // watch prints the progress of the version, and fails unless it is promoted.
 func (r *release) watch(ctx context.Context) error {
-	watching, stop := context.WithCancel(ctx)
-	var promoter sync.WaitGroup
-	var promoteErr error
+	watching, stop := context.WithCancelCause(ctx)
+	var helpers sync.WaitGroup
+	helpers.Go(func() { r.explainSlowStart(watching) })
+	helpers.Go(func() { stop(r.awaitStop(watching)) })
 	if r.skipChecks != "" {
-		promoter.Go(func() {
-			if promoteErr = r.promoteWhenHealthy(watching); promoteErr != nil {
-				stop()
+		helpers.Go(func() {
+			if err := r.promoteWhenHealthy(watching); err != nil {
+				stop(err)
 			}
 		})
 	}
 	err := r.Watch(watching, r.app, r.service, r.name, r.exitOnApproval && r.skipChecks == "")
-	stop()
-	promoter.Wait()
+	stop(nil)
+	helpers.Wait()
 	r.app.Screen.Keep()
-	switch {
+	switch cause := context.Cause(watching); {
+	case errors.Is(err, context.Canceled) && cliapp.HasKind(cause, "SUPERSEDED"):
+		return cause
 	case errors.Is(err, context.Canceled):
-		r.note("the release of " + r.name + " continues; repeat the command to follow it, or run: dona rollout abort " + r.service)
-		return cmp.Or(promoteErr, err)
+		r.noteContinuation()
+		return cause
 	case cliapp.HasKind(err, "ENDED"):
+		if v, statusErr := r.status(r.name); statusErr == nil && ship.Withdrawn(v) {
+			return cmp.Or(r.checkLaterClaim(), err)
+		}
 		r.afterRejection(ctx)
 	}
 	return err
+}
+
+// awaitStop returns when a later command has stopped the version before its rollout, or ctx has ended.
+func (r *release) awaitStop(ctx context.Context) error {
+	for {
+		if err := backoff.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+		if err := r.checkStopped(ctx); cliapp.HasKind(err, "SUPERSEDED") {
+			return err
+		}
+	}
+}
+
+func (r *release) noteContinuation() {
+	cancel := "dona rollout abort " + r.service
+	if r.history.Stable == "" { // a first version has no rollout
+		cancel = "systemctl disable --now " + r.site.Unit(r.name)
+	}
+	r.note("the release of " + r.name + " continues; repeat the command to follow it, or run: " + cancel)
 }
 
 func (r *release) promoteWhenHealthy(ctx context.Context) error {
@@ -196,7 +248,7 @@ func (r *release) afterRejection(ctx context.Context) {
 	v, err := r.status(r.name)
 	neverHealthy := strings.Contains(v.GetReason(), "health check")
 	if v.GetRollout().GetCanaryCrashes() > 0 || neverHealthy || ship.FailedAsFirst(v) {
-		r.printLastLines(ctx)
+		r.printLastLines(ctx, r.site.Unit(r.name))
 	}
 	if ship.FailedAsFirst(v) {
 		err = r.site.Stop(ctx, r.name)
@@ -233,6 +285,20 @@ func (r *release) confirmServing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := r.checkStillStable(ctx); err != nil {
+		return err
+	}
+	if !healthy {
+		r.printLastLines(ctx, r.site.Unit(r.name))
+		return fmt.Errorf("%s is the stable version, but is not healthy; see dona status %s", r.name, r.service)
+	}
+	if rollout := reply.GetRollout(); inProgress(rollout) { // it was requested after this command
+		r.app.Warnf("%s is rolling out, and may replace %s; to prevent that, run: dona rollout abort %s", rollout.GetCanaryVariant(), r.name, r.service)
+	}
+	return nil
+}
+
+func (r *release) checkStillStable(ctx context.Context) error {
 	switch v, err := r.status(r.name); {
 	case err != nil:
 		return err
@@ -240,12 +306,6 @@ func (r *release) confirmServing(ctx context.Context) error {
 		return r.repeatVerdict(ctx)
 	case v.GetState() != donav1.VariantStatus_STATE_SERVING:
 		return &cliapp.Error{Exit: cliapp.ExitSuperseded, Kind: "SUPERSEDED", Message: fmt.Sprintf("%s: %s no longer serves: %s", r.service, r.name, v.GetReason())}
-	case !healthy:
-		r.printLastLines(ctx)
-		return fmt.Errorf("%s is the stable version, but is not healthy; see dona status %s", r.name, r.service)
-	}
-	if rollout := reply.GetRollout(); inProgress(rollout) {
-		r.app.Warnf("%s is rolling out, and may replace %s; to prevent that, run: dona rollout abort %s", rollout.GetCanaryVariant(), r.name, r.service)
 	}
 	return nil
 }
