@@ -24,6 +24,7 @@ TEST_TOOLS := $(SERVERS) actionlint caddy check_http flake8 mypy pebble protoc p
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
 COMPAT_TOOLS := chromium curl helm ip openssl pebble prometheus redis-server unshare
 DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
+SHIP_TOOLS := curl dbus-daemon ip python3 setpriv systemd-analyze
 SETUP_TOOLS := chromium curl dbus-daemon git gunicorn ip openssl pebble python3-django setpriv systemd-analyze
 
 # Most tests wait on timers or other processes, so run more of them than a small
@@ -190,6 +191,16 @@ test-setup: dist-quick ## follow docs/guides/website.md with the deb, systemd an
 	@.ci/install $(SETUP_TOOLS)
 	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 40m -tags systemd -run '^TestWebsite' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
 
+.PHONY: test-ship
+test-ship: ## ship a directory with a persistent path and a worker, with the deb and systemd; skipped without root
+ifeq ($(shell id -u),0)
+	@$(MAKE) --no-print-directory dist-quick
+	@.ci/install $(SHIP_TOOLS)
+	$(GO) -C .ci/dist test -v -count=1 -vet=off -timeout 15m -tags systemd -run '^TestShipBriefly$$' ./acceptance -dist '$(CURDIR)/$(CACHE)/dist'
+else
+	@echo 'Skipped make test-ship, which requires root.'
+endif
+
 .PHONY: test-sites
 test-sites: ## test the proxy with Socket.IO clients, a certificate renewal, Verdaccio, GraphQL clients and small teams, in real time
 	@.ci/install gunicorn node npm pebble python3-django
@@ -211,7 +222,8 @@ test-guides: dist-quick ## follow the website and Kubernetes guides with real si
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 # It also downloads the Go modules then, because a download can time out in its low-priority steps.
 TARGET_TOOLS = $(if $(filter compat compat-all,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
-  $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS))
+  $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS)) \
+  $(if $(filter test-ship,$(TARGETS)),$(SHIP_TOOLS))
 
 .PHONY: tools
 tools: ## install the servers and clients that the long tests use, where possible
@@ -263,7 +275,7 @@ lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linte
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	@.ci/install flake8 mypy
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
-	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*')
+	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*' ':!.ci/dist/acceptance/testdata/photos/*')
 	$(GO) -C cmd/internal/bench vet ./...
 	$(GO) -C .ci/tools test ./conditions
 	lint=$$(.ci/linter); for module in . cmd/dona-kube .ci/dist; do \

@@ -21,6 +21,7 @@ const (
 	root        = "../../.."
 	downloads   = root + "/.cache/site-dependencies"
 	engineFiles = root + "/.cache/engine"
+	realApps    = root + "/.cache/applications"
 )
 
 var (
@@ -39,8 +40,9 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	if withApplications { // the tests have no network
-		for script, dir := range map[string]string{"testdata/download.sh": downloads, "testdata/download-engine.sh": engineFiles} {
-			if out, err := local.try(script, dir); err != nil {
+		scripts := map[string]string{"download.sh": downloads, "download-engine.sh": engineFiles, "download-applications.sh": realApps}
+		for script, dir := range scripts {
+			if out, err := local.tryWithin(20*time.Minute, "testdata/"+script, dir); err != nil {
 				log.Fatalf("%s: %v\n%s", script, err, out)
 			}
 		}

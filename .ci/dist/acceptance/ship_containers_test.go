@@ -83,9 +83,25 @@ func (s *shop) uncaughtError(t *testing.T) {
 	s.sh(t, "dona rollout accept web --difference uncaught --variant "+name)
 }
 
+// ownWorker is the unit that the guide of version 0.7.0 had its users write.
+const ownWorker = `[Unit]
+BindsTo=web@%i.service
+After=web@%i.service
+[Service]
+User=web
+SupplementaryGroups=docker
+WorkingDirectory=/srv/web/%i
+EnvironmentFile=/etc/dona/web.env
+EnvironmentFile=-/etc/dona/web@%i.env
+ExecStart=docker run --rm --init --name web-worker-%i --cap-drop AUDIT_WRITE --network shop_default -e REDIS_URL --pull never dona/web:%i ./worker
+ExecStopPost=-docker rm --force web-worker-%i
+Restart=always
+RestartSec=3
+`
+
 func (s *shop) workflow(t *testing.T) {
-	worker := pageBlocks(t, "reference/ship.md", "Workers and jobs", "sh")[0]
-	s.sh(t, guide(t, "Run a queue worker")[0]+strings.Replace(worker, "--network", "--cap-drop AUDIT_WRITE --network", 1))
+	s.write(t, "/etc/systemd/system/web-worker@.service", ownWorker)
+	s.sh(t, "systemctl add-wants web@.service web-worker@.service")
 
 	workflow := guideBlocks(t, "Release from CI", "yaml")[0]
 	local.run(t, engineFiles+"/actionlint", writeFile(t, workflow))

@@ -74,9 +74,7 @@ func TestShipDirectory(t *testing.T) {
 }
 
 func (s *shop) test(t *testing.T, own []shopStage) {
-	if !withApplications {
-		t.Skip("requires DONA_TEST_APPS=1")
-	}
+	requireApplications(t)
 	n := newNetwork(t)
 	s.machine, s.added, s.names = n.newMachine(t, 1), n.newMachine(t, 2), map[string]string{}
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: certPool(n.roots)}}
@@ -120,10 +118,6 @@ func (s *shop) typedRelease(t *testing.T) string {
 		return s.typed(t, "Start the first version", 0)
 	}
 	return s.typed(t, "Start the first version", 1)
-}
-
-func (s *shop) stable(t *testing.T) string {
-	return strings.TrimSpace(s.sh(t, "dona status web --stable"))
 }
 
 // release requires a script to make a version serve, without a failed request or a printed secret.

@@ -25,6 +25,9 @@ func TestUpgradedServer(t *testing.T) {
 	} {
 		t.Run(version, func(t *testing.T) { testUpgrade(t, version, commit) })
 		t.Run(version+" ship", func(t *testing.T) { testShipAfterUpgrade(t, version, commit) })
+		if version >= "0.7.0" {
+			t.Run(version+" versions", func(t *testing.T) { testShippedVersions(t, commit) })
+		}
 	}
 }
 
@@ -59,6 +62,30 @@ func testShipAfterUpgrade(t *testing.T, version, commit string) {
 	m.awaitVersions(t, strings.TrimSpace(m.sh(t, "dona status web --stable")))
 	m.sh(t, "dona ship web --back=v1")
 	awaitPage("start()")
+}
+
+// testShippedVersions has the release's own dona ship install two versions.
+func testShippedVersions(t *testing.T, commit string) {
+	m := newReleasedMachine(t, commit)
+	awaitPage := func(want string) { m.await(t, want, "curl", "-fsS", "http://127.0.0.1:8080/app.js") }
+	names := map[string]string{}
+	for _, version := range []string{"older", "newer"} {
+		m.sh(t, "mkdir "+version+"; echo "+version+" >"+version+"/app.js")
+		m.sh(t, "echo KEY="+version+" | dona ship web "+version+" --env-file - --no-fallback"+urgently)
+		names[version] = m.stable(t)
+	}
+	m.sh(t, "dpkg --install dodona_*.deb")
+	m.exits(t, 0, "dona rollout list web", names["older"], names["newer"])
+	omits(t, m.exits(t, 0, "dona ship web newer", "nothing changed: "+names["newer"]), "warning")
+	m.sh(t, "dona setup web; systemctl restart dona-host web@"+names["newer"])
+	awaitPage("newer")
+	m.prints(t, "older\n", "dona exec web --variant "+names["older"]+" -- printenv KEY")
+
+	// The new flags do not keep those versions from running.
+	m.sh(t, "dona setup web --persist uploads --worker 'queue=sleep infinity'")
+	m.exits(t, 0, "dona ship web --back="+names["older"], "changes KEY", "was installed without --persist uploads")
+	awaitPage("older")
+	m.exits(t, 0, "dona status web", "worker queue runs "+names["older"])
 }
 
 func testUpgrade(t *testing.T, version, commit string) {

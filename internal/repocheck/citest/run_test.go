@@ -18,7 +18,7 @@ const (
 
 // fixedTargets are the make targets of .ci/run without arguments.
 var fixedTargets = []string{
-	"tools", "proto-check", "ui-check", "api-check", "lint", "precompile", "race-quick", "test", "list-long", "test-long", "compat",
+	"tools", "proto-check", "ui-check", "api-check", "lint", "precompile", "race-quick", "test", "list-long", "test-long", "compat", "test-ship",
 }
 
 func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {

@@ -2,7 +2,9 @@ package container
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -92,5 +94,60 @@ func TestTemporaryVolumes(t *testing.T) {
 	spec := &Spec{flags: strings.Fields("-v /uploads:/data:ro --mount src=cache,dst=/cache --tmpfs /tmp:size=1m")}
 	if got := spec.TemporaryVolumes(image); !slices.Equal(got, []string{"/uploads"}) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestLogLimitYieldsToTheUser(t *testing.T) {
+	original := daemonConfig
+	daemonConfig = t.TempDir() + "/daemon.json"
+	defer func() { daemonConfig = original }()
+	for _, c := range []struct {
+		driver, args, config string
+		isLimited            bool
+	}{
+		{driver: "json-file", isLimited: true},
+		{driver: "journald"},
+		{driver: "json-file", args: "--log-driver=none"},
+		{driver: "json-file", args: "--log-opt max-size=1g"},
+		{driver: "json-file", config: `{"log-opts": {"max-size": "1g"}}`},
+	} {
+		if err := os.WriteFile(daemonConfig, []byte(c.config), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		engine := Engine(func(context.Context, ...string) (string, error) { return c.driver, nil })
+		if flags, err := engine.logLimit(t.Context(), strings.Fields(c.args)); err != nil || (len(flags) > 0) != c.isLimited {
+			t.Errorf("%+v: got %q, %v", c, flags, err)
+		}
+	}
+}
+
+// With the containerd store, every tag has a digest that equals the image's ID.
+func TestOnlyARegistryIsRecordedAsTheSource(t *testing.T) {
+	for _, c := range []struct {
+		reference, digests, want string
+		pulled                   bool
+	}{
+		{reference: "web:latest", digests: "web@sha256:id"},
+		{reference: "web:latest", digests: "mirror.test/web@sha256:other", want: "mirror.test/web@sha256:other"},
+		{reference: "docker.io/library/nginx:1", digests: "dona/web@sha256:id nginx@sha256:id", pulled: true, want: "nginx@sha256:id"},
+		{reference: "registry.test:5000/web", digests: "dona/web@sha256:id registry.test:5000/web@sha256:id", pulled: true, want: "registry.test:5000/web@sha256:id"},
+	} {
+		image := &Image{ID: "sha256:id", digests: strings.Fields(c.digests)}
+		image.RecordSource(c.reference, c.pulled)
+		if image.Digest != c.want {
+			t.Errorf("%+v: got %q", c, image.Digest)
+		}
+	}
+}
+
+func TestRestoreDoesNotPullTheVersionsOwnTag(t *testing.T) {
+	engine := Engine(func(_ context.Context, args ...string) (string, error) {
+		if args[0] == "pull" {
+			t.Errorf("ran docker %q", args)
+		}
+		return "", errors.New("No such image")
+	})
+	if err := engine.Restore(t.Context(), &Image{ID: "sha256:id", Digest: "dona/web@sha256:id"}); !strings.Contains(fmt.Sprint(err), "load it again") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -18,6 +18,7 @@ const (
 	keepsEscape    = `systemd does not convert \n, \r or \t; type that character, or use single quotes to keep the backslash`
 	keepsQuotes    = "systemd keeps the typographic quotes; use plain ones"
 	notExpanded    = "systemd does not expand ${NAME}; write the value, or use single quotes to keep that text"
+	keepsReturn    = "systemd keeps the carriage returns in a value of several lines; save the file with Unix line endings"
 	hidesNextLine  = "the comment ends with a backslash, so systemd before version 254 also ignores the next line"
 )
 
@@ -74,6 +75,8 @@ func (s statement) problem() string {
 	switch {
 	case s.isValid() && s.misread == notExpanded && strings.HasSuffix(s.name, "COMMAND"): // its shell may expand it
 		return ""
+	case s.isValid() && s.misread == "" && strings.Contains(s.Value, "\r"):
+		return keepsReturn
 	case s.isValid():
 		return s.misread
 	case s.isComment && strings.HasSuffix(s.name, `\`):

@@ -14,7 +14,9 @@ import (
 
 const (
 	engineDropIn = ".d/06-setup-engine.conf"
-	unitPath     = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" // in which dona run finds docker
+
+	// UnitPath is the PATH of a unit, in which dona run finds docker.
+	UnitPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 	privateLoopback = 28 // the first version of Docker that keeps a port on 127.0.0.1 from the local network
 )
@@ -67,7 +69,7 @@ func (p *Plan) checkEngine(ctx context.Context) error {
 	if len(site.ImageCommand) > 0 && site.ImageCommand[0] == container.Docker {
 		return errors.New("with --engine, the command runs inside the container; omit it, and put the flags of docker run in " + container.ArgsVariable)
 	}
-	version, err := p.machine.run(ctx, nil, "env", "PATH="+unitPath, container.Docker, "version", "--format", "{{.Server.Version}}")
+	version, err := p.machine.run(ctx, nil, "env", "PATH="+UnitPath, container.Docker, "version", "--format", "{{.Server.Version}}")
 	if err != nil {
 		return fmt.Errorf("--engine docker requires a running Docker; on Debian and Ubuntu, run apt install docker.io (%w)", err)
 	}

@@ -57,8 +57,9 @@ func (d *Draft) persists(volume string) bool {
 // persistent path, which Persist examines.
 func (s *Site) allowsLink(name, target string) bool {
 	state := "/var/lib/" + s.Service + "/"
-	inState := strings.HasPrefix(target, state) && !strings.HasPrefix(path.Clean(target)+"/", state+"identity/")
-	isDirect := path.Clean(target) == strings.TrimSuffix(target, "/")
+	clean := path.Clean(target)
+	inState := strings.HasPrefix(clean, state) && !strings.HasPrefix(clean+"/", state+"identity/")
+	isDirect := clean == strings.TrimSuffix(target, "/")
 	return inState && isDirect || slices.Contains(s.Persist, name)
 }
 

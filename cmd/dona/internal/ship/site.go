@@ -50,6 +50,10 @@ func Open(ctx context.Context, command, service string, note func(string)) (*Sit
 	if err != nil {
 		return nil, err
 	}
+	// cron has a short PATH, in which the units' docker can be missing.
+	if err := os.Setenv("PATH", strings.TrimPrefix(os.Getenv("PATH")+":"+setup.UnitPath, ":")); err != nil {
+		return nil, err
+	}
 	s := &Site{Settings: settings, root: "/", run: runCommand, engine: container.NewEngine(engineEnv()), note: note, flush: flush}
 	return s, s.readTemplate(ctx)
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
 	"github.com/dodona-project/dodona/internal/backoff"
 )
 
@@ -121,7 +122,7 @@ func (s *Site) describeLaunch(ctx context.Context, name string) (*launch, error)
 	u := s.unit
 	l := &launch{dir: s.Dir(name), uid: u.uid, gid: u.group, groups: groups, umask: u.umask, terminal: hasTerminal()}
 	variables := map[string]string{
-		"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+		"PATH": setup.UnitPath,
 		"USER": u.user, "LOGNAME": u.user, "HOME": u.home, "STATE_DIRECTORY": "/var/lib/" + s.Service,
 	}
 	if l.terminal {

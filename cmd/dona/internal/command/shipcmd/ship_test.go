@@ -39,3 +39,23 @@ func TestRejectedCommandLines(t *testing.T) {
 		}
 	}
 }
+
+func TestRejectedExecCommandLines(t *testing.T) {
+	for line, want := range map[string]string{
+		"":                           "expected a command",
+		"ls":                         "put -- before",
+		"-- KEY=1 ls":                "env NAME=VALUE",
+		"--variant ../v1 -- ls":      "--variant must be",
+		"--variant= -- ls":           "--variant ",
+		"--host 127.0.0.1:1 -- true": "run it on the server",
+	} {
+		a := cliapp.New(strings.NewReader(""), io.Discard, io.Discard, func(string) string { return "" })
+		cmd := ExecCommand(a)
+		a.AddFlags(cmd.PersistentFlags())
+		a.SetStreams(cmd)
+		cmd.SetArgs(strings.Fields("no-such-site " + line))
+		if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
+	}
+}

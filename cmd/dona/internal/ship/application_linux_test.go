@@ -1,0 +1,108 @@
+package ship
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// installWithData installs a version that ships a file in its persistent path.
+func (s *testSite) installWithData(page, seed string) string {
+	ctx, source := s.t.Context(), s.t.TempDir()
+	s.put(source+"/page", page)
+	s.put(source+"/var/uploads/seed", seed)
+	draft, err := s.NewDraft(ctx)
+	check(s.t, err)
+	defer draft.Discard(ctx)
+	check(s.t, draft.Copy(ctx, source))
+	check(s.t, draft.Persist(ctx))
+	name, _, err := draft.ChooseName(ctx, "", s.history)
+	check(s.t, err)
+	check(s.t, draft.Install(ctx, name))
+	return name
+}
+
+func TestVersionsShareAPersistentPath(t *testing.T) {
+	s := newSite(t)
+	s.unit.uid = os.Getuid()
+	earlier := s.installWithData("one", "unused")
+	s.Persist = []string{"var/uploads"}
+	first := s.installWithData("one", "first")
+	s.put(s.Dir(first)+"/var/uploads/new", "uploaded")
+	if again := s.installWithData("one", "other"); again != first {
+		t.Errorf("the data has changed the name from %s to %s", first, again)
+	}
+	second := s.installWithData("two", "second")
+	check(t, s.removeDirectory(t.Context(), first))
+	for file, want := range map[string]string{"seed": "first", "new": "uploaded"} {
+		if got, err := readOptional(s.Dir(second) + "/var/uploads/" + file); got != want {
+			t.Errorf("%s has %q, %v; want %q", file, got, err, want)
+		}
+	}
+	for name, want := range map[string][]string{earlier: s.Persist, second: nil} {
+		if got, err := s.UnsharedPaths(name); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s lacks %q, %v; want %q", name, got, err, want)
+		}
+	}
+}
+
+func TestOnlyLinksIntoTheStateDirectoryCanLeave(t *testing.T) {
+	s := newSite(t)
+	for target, want := range map[string]bool{
+		"/var/lib/web/uploads": true, "/var/lib/web/uploads/": true, "/var/lib/web/identity-cards": true,
+		"/var/lib/web": false, "/var/lib/web/": false, "/var/lib/web/.": false, "/var/lib/web/identity": false, "/var/lib/web//identity/key": false,
+		"/var/lib/web/../dona": false, "/var/lib/website/uploads": false, "../../var/lib/web/uploads": false,
+	} {
+		if got := s.allowsLink("link", target); got != want {
+			t.Errorf("%s is allowed: %t, want %t", target, got, want)
+		}
+	}
+}
+
+func TestRedaction(t *testing.T) {
+	s := newSite(t)
+	s.put(s.SharedFile(), "export STRIPE=ignored-secret\nKEY=overridden-secret # note\nURL=postgres://app:p%40ss@db/app\nDSN=host=db password=swordfish\nDEBUG=true\n")
+	s.put(s.OwnFile("v1"), "KEY='first line\nsecond line'\n")
+	r, err := s.redactor("v1")
+	check(t, err)
+	for text, want := range map[string]string{
+		"got ignored-secret":           "got [ignored line]",
+		"overridden-secret":            "[KEY]",
+		"second line, and it is true":  "[KEY], and it is true",
+		"p@ss or p%40ss, or swordfish": "[URL] or [URL], or [DSN]",
+
+		"Ignoring invalid environment assignment 'export OLD=deleted': /etc/dona/web.env": "Ignoring invalid environment assignment [hidden]: /etc/dona/web.env",
+	} {
+		if got := r.redact(text); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestTheCommandThatStartedLastWins(t *testing.T) {
+	s := newSite(t)
+	earlier, err := s.TakeTicket(t.Context())
+	check(t, err)
+	later, err := s.TakeTicket(t.Context())
+	check(t, err)
+	check(t, s.Claim(later, "v2"))
+	check(t, s.Claim(earlier, "v1"))
+	for ticket, want := range map[Ticket]string{earlier: "v2", later: ""} {
+		if got, err := s.LaterClaim(ticket); err != nil || got != want {
+			t.Errorf("after command %d, got %q, %v; want %q", ticket, got, err, want)
+		}
+	}
+}
+
+func TestPendingEdits(t *testing.T) {
+	s := newSite(t)
+	s.put(s.SharedFile(), "SAME=1\nEDITED=old\nDELETED=1\nPATH=/opt\n")
+	name := s.install("one", "", nil)
+	s.put(s.root+"/proc/7/environ", strings.Join([]string{"SAME=1", "EDITED=old", "DELETED=1", "PATH=/opt", "COMMAND=./serve now", "INVOCATION_ID=1"}, "\x00"))
+	s.put(s.SharedFile(), "SAME=1\nEDITED=new\nADDED=1\n")
+	s.units[s.Unit(name)] = "MainPID=7\nEnvironment=\"COMMAND=./serve now\"\nEnvironmentFiles=" + s.SharedFile() + " (ignore_errors=no)"
+	if got, err := s.PendingEdits(t.Context(), name); err != nil || !slices.Equal(got, []string{"ADDED", "DELETED", "EDITED"}) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}

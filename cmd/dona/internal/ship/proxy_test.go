@@ -1,0 +1,56 @@
+package ship
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+func checkVisit(t *testing.T, v visit, wantWarning, wantError string) {
+	t.Helper()
+	patience := proxyPatience
+	proxyPatience = 0
+	defer func() { proxyPatience = patience }()
+	warning, err := v.check(t.Context())
+	if !strings.Contains(warning, wantWarning) || (warning == "") != (wantWarning == "") {
+		t.Errorf("got the warning %q, want %q", warning, wantWarning)
+	}
+	if !strings.Contains(fmt.Sprint(err), wantError) || (err == nil) != (wantError == "") {
+		t.Errorf("got the error %v, want %q", err, wantError)
+	}
+}
+
+func TestRequestThroughTheProxy(t *testing.T) {
+	for _, c := range []struct {
+		home, health     int
+		warning, failure string
+	}{
+		{home: 200, health: 500},
+		{home: 302, health: 500},
+		{home: 401, health: 500},
+		{home: 404, health: 200, warning: "status 404"},
+		{home: 500, health: 200, warning: "although /up works"},
+		{home: 503, health: 503, failure: "status 503"},
+	} {
+		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(map[string]int{"example.com/": c.home, "example.com/up": c.health}[r.Host+r.URL.Path])
+		}))
+		checkVisit(t, visit{addresses: []string{proxy.Listener.Addr().String()}, scheme: "http", host: "example.com", health: "/up"}, c.warning, c.failure)
+		proxy.Close()
+	}
+}
+
+func TestAMissingCertificateIsAWarning(t *testing.T) {
+	proxy := httptest.NewUnstartedServer(nil)
+	proxy.Config.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.TLS = &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("none") }}
+	proxy.StartTLS()
+	defer proxy.Close()
+	checkVisit(t, visit{addresses: []string{proxy.Listener.Addr().String()}, scheme: "https", host: "example.com"}, "no certificate for example.com", "")
+}
