@@ -142,7 +142,7 @@ func (p *photos) firstVersion(t *testing.T) {
 	if p.isImage {
 		p.sh(t, `./import-runtime.sh python /usr/bin/{python3,gunicorn} /usr/lib/python3.* \
 			/usr/lib/python3/dist-packages/{asgiref,async_timeout,click,deprecated,django,gunicorn*,packaging,pkg_resources,pytz,redis*,rq,sqlparse,wrapt} \
-			/usr/share/zoneinfo/{UTC,America/Chicago}`)
+			/usr/share/zoneinfo/{*.tab,*.zi,UTC,America}`)
 		p.sh(t, strings.Replace(guide(t, "From Compose")[0], "--network", "--cap-drop AUDIT_WRITE --network", 1))
 	} else {
 		p.sh(t, "echo REDIS_URL=redis://127.0.0.1:6379 >>/etc/dona/web.env")

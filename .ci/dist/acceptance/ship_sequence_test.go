@@ -25,22 +25,21 @@ type sequence struct {
 	random *rand.Rand
 	values int // how many have been generated
 
+	contents []string // the directories to choose from
+
 	name     string             // of the stable version
 	served   map[string]request // by name
 	promoted []string           // names, oldest first
 	shared   string             // the value in web.env
 }
 
-var contents = []string{"a", "b", "c", "d"}
-
 // TestShipSequence checks the meaning of exit 0 after every command. A step is two disturbances and a
 // command, and 25 steps have every kind of command directly after every kind of disturbance.
 func TestShipSequence(t *testing.T) {
 	requireApplications(t)
 	s := &sequence{plainSite: newPlainSite(t, "--health /up"), random: rand.New(rand.NewPCG(*sequenceSeed, 0)), served: map[string]request{}, shared: "-"}
-	for _, content := range contents {
-		s.build(t, content, "")
-	}
+	s.build(t, "a", "")
+	s.replaceContents(t, "a")
 	s.succeed(t, "dona ship web a", request{"a", "-"})
 	s.sh(t, endlessRollouts)
 	disturbances := []func(*testing.T){s.edit, s.kill, s.expire, s.startSlowly, s.finishRollout}
@@ -64,10 +63,20 @@ func (s *sequence) newValue() string {
 	return fmt.Sprint("value-number-", s.values)
 }
 
+func (s *sequence) replaceContents(t *testing.T, kept string) {
+	s.contents = []string{kept}
+	for range 2 {
+		s.values++
+		content := fmt.Sprint("c", s.values)
+		s.build(t, content, "")
+		s.contents = append(s.contents, content)
+	}
+}
+
 func (s *sequence) current() request { return s.served[s.name] }
 
 func (s *sequence) otherContent() string {
-	return s.pick(slices.DeleteFunc(slices.Clone(contents), func(c string) bool { return c == s.current().content })...)
+	return s.pick(slices.DeleteFunc(slices.Clone(s.contents), func(c string) bool { return c == s.current().content })...)
 }
 
 func (s *sequence) ship(t *testing.T) {
@@ -92,6 +101,10 @@ func (s *sequence) goBack(t *testing.T) {
 	name := s.promoted[i]
 	s.promoted = s.promoted[:i+1]
 	s.succeed(t, "rm -f /srv/gate/"+s.served[name].content+"; dona ship web --back="+name, s.served[name])
+
+	// What has been rolled back is quarantined, so later commands request something else.
+	s.replaceContents(t, s.current().content)
+	s.edit(t)
 }
 
 func (s *sequence) rotate(t *testing.T) {
