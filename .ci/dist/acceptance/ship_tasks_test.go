@@ -3,6 +3,7 @@
 package acceptance
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -128,4 +129,29 @@ func (s plainSite) removal(t *testing.T) {
 	s.exits(t, 0, "systemctl stop dona-worker-web@other; dona ship web v3", "the worker other is stopped")
 	s.sh(t, "dona setup web; dona setup web --remove")
 	s.prints(t, "", "systemctl list-units --plain --no-legend 'dona-worker-*'; find /etc/systemd/system -name 'dona-worker*'; test -e /srv/web/.persist/logs/new")
+}
+
+// TestShipAddedMachine has a worker on a machine whose identity can only read the status of a variant.
+func TestShipAddedMachine(t *testing.T) {
+	requireApplications(t)
+	n := newNetwork(t)
+	first, added := plainSite{n.newMachine(t, 1)}, plainSite{n.newMachine(t, 2)}
+	for _, s := range []plainSite{first, added} {
+		local.run(t, "cp", "-r", "testdata/plain", s.dir+"/share/")
+		s.sh(t, "dpkg --install dodona_*.deb")
+		s.build(t, "v1", "")
+		s.build(t, "v2", "")
+	}
+	out := first.exits(t, 0, "dona setup web --listen 127.0.0.1:8080 --persist uploads --advertise 10.0.0.1 --invite -- ./serve", "each machine has its own data")
+	added.sh(t, "dona setup web --worker queue=./work --join "+regexp.MustCompile(`donajoin_\S+`).FindString(out))
+	awaitLog := func(want string) { added.await(t, want, "cat", "/srv/web/.persist/uploads/work.log") }
+
+	first.exits(t, 0, "dona ship web v1 --variant v1; "+strings.Replace(endlessRollouts, "standby: 2s", "standby: 1h", 1))
+	added.exits(t, 0, "dona ship web v1 --variant v1; dona ship web v2 --variant v2")
+	awaitLog("start v1\n")
+	added.prints(t, "v1\n", "dona exec web -- cat version")
+	first.exits(t, 0, "dona ship web v2 --variant v2"+urgently)
+	awaitLog("start v1\nend v1\nstart v2\n")
+	first.exits(t, 0, "dona ship web --back")
+	awaitLog("start v2\nend v2\nstart v1\n")
 }

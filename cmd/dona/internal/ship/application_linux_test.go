@@ -106,3 +106,18 @@ func TestPendingEdits(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+func TestAVersionIsKeptWhileATaskUsesIt(t *testing.T) {
+	s := newSite(t)
+	r, err := s.readRecord(s.install("one", "", nil))
+	check(t, err)
+	task, err := openShared(s.Dir(r.name))
+	check(t, err)
+	if removed, err := s.removeIfUnused(t.Context(), r); removed || err != nil {
+		t.Errorf("during the task, got %t, %v", removed, err)
+	}
+	check(t, task.Close())
+	if removed, err := s.removeIfUnused(t.Context(), r); !removed || err != nil {
+		t.Errorf("after the task, got %t, %v", removed, err)
+	}
+}
