@@ -152,7 +152,8 @@ func namesRegistry(repository string) bool {
 // Replaces reports whether a pulled image has taken its tag from one that was built on this machine,
 // or that is newer. local may be nil.
 func (i *Image) Replaces(local *Image) bool {
-	return local != nil && local.ID != i.ID && (len(local.digests) == 0 || local.created.After(i.created))
+	isOther := local != nil && local.ID != i.ID
+	return isOther && (len(local.digests) == 0 || local.created.After(i.created))
 }
 
 // Pull downloads an image.
