@@ -67,11 +67,8 @@ arguments. The exit code is that of COMMAND, or 128 plus the signal that killed 
 	}
 	f := cmd.Flags()
 	f.StringVar(&e.task.Version, "variant", "", "`NAME` of another installed version to use")
-	// Only Dodona's own units pass these.
-	f.StringVar(&e.worker, "worker", "", "supervise this worker of dona setup")
-	f.StringVar(&e.task.Container, "container", "", "name of the container")
-	f.Lookup("worker").Hidden = true
-	f.Lookup("container").Hidden = true
+	f.StringVar(&e.task.Container, "container", "", "`NAME` of an image's container, which replaces any other of that name (default: a random one)")
+	f.StringVar(&e.worker, "worker", "", "instead of a command, keep the worker `NAME` running, as its unit from dona setup does")
 	return cmd
 }
 
@@ -83,6 +80,8 @@ func (e *execution) check(cmd *cobra.Command) error {
 		return cliapp.Usagef("--variant %v", err)
 	}
 	switch args := e.task.Args; {
+	case e.worker != "" && (len(args) > 0 || e.task.Version+e.task.Container != ""):
+		return cliapp.Usagef("--worker cannot be combined with a command, --variant or --container")
 	case e.worker != "":
 	case len(args) == 0, args[0] == "", args[0] == "-":
 		return cliapp.Usagef("expected a command after --, as in: dona exec SERVICE -- sh")

@@ -43,6 +43,7 @@ func TestRejectedCommandLines(t *testing.T) {
 func TestRejectedExecCommandLines(t *testing.T) {
 	for line, want := range map[string]string{
 		"":                           "expected a command",
+		"--worker queue -- ls":       "cannot be combined",
 		"ls":                         "put -- before",
 		"-- KEY=1 ls":                "env NAME=VALUE",
 		"--variant ../v1 -- ls":      "--variant must be",
