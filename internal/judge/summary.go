@@ -62,8 +62,9 @@ func (f Finding) suspectedRoute(canary, stable string, now time.Time) *donav1.Su
 	return &donav1.SuspectedRoute{
 		Route: f.Name, Symptom: f.symptomName(), Shapes: f.Shapes, Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
 		Corroborated: corroborated, Proven: f.Level == Proven, Recent: recent, OlderCallers: f.OlderCallers,
-		Recurring: f.OldFailed <= f.OldWorked && (expected || untried),
-		Testable:  corroborated && testable, WorksOnStable: corroborated && continues && f.worksOnOld,
+		Recurring:     f.OldFailed <= f.OldWorked && (expected || untried),
+		Testable:      corroborated && testable,
+		WorksOnStable: corroborated && continues && f.worksOnOld,
 	}
 }
 

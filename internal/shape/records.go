@@ -72,13 +72,15 @@ func (s *Shape) isField(f field, other *Shape) bool {
 		}
 	}
 	isDocument, isMixed := f.parent == 0, bits.OnesCount8(uint8(types)) > 1
-	isRecord := parent.key == itemKey || isMixed && (hasRegularKey || isDocument)
+	looksDeclared := hasRegularKey || isDocument
+	isRecord := parent.key == itemKey || isMixed && looksDeclared
+	hasOneField := len(before) == 1 && !parent.isMap
 	switch {
 	case f.isIrregular && isRecord:
 		return true
 	case len(before) > maxRecordKeys, len(after) == 0:
 		return false
-	case isDocument && types == stringType, isDocument && len(before) == 1 && !parent.isMap:
+	case isDocument && (types == stringType || hasOneField):
 		return 2*constant > len(before)
 	case types == stringType, hasID:
 		return 2*kept >= len(before)

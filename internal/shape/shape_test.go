@@ -77,7 +77,8 @@ func TestOrdinaryKeysAreFields(t *testing.T) {
 			`{"account":{"iban":"DE1","holder":"a"}}`, "account.", "bic"},
 	} {
 		changes := Compare(sum(t, c.before, Anybody), sum(t, c.after, 1))
-		if got := describe(t, changes); len(changes) != 1 || changes[0].Field != c.parent+classify.PrivateKey(c.key) {
+		got := describe(t, changes)
+		if len(changes) != 1 || changes[0].Field != c.parent+classify.PrivateKey(c.key) {
 			t.Errorf("%s to %s: got %q", c.before, c.after, got)
 			continue
 		}

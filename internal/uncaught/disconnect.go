@@ -34,7 +34,8 @@ func (d *disconnect) noteFrame(f frame) {
 // excuses reports whether a client has caused an error at a place.
 func (d *disconnect) excuses(place frame) bool {
 	wasAborted := d.inAbortHandler && place.owner != ofApplication
-	return d.byClient || wasAborted || d.onSocket && !d.callsServer
+	onClientSocket := d.onSocket && !d.callsServer
+	return d.byClient || wasAborted || onClientSocket
 }
 
 // namesAbortedRequest recognizes the errors of Express and its body parsers, also in a bundle.

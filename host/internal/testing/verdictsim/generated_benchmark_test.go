@@ -121,7 +121,10 @@ func TestGeneratedReleases(t *testing.T) {
 	results := map[uint64]releaseResult{}
 	for seed := *firstSeed; seed < *firstSeed+*releaseCount; seed++ {
 		p := generateRelease(seed)
-		skipped := *onlyHealthy && !p.healthy() || *onlyFaulty && p.healthy()
+		skipped := *onlyHealthy
+		if p.healthy() {
+			skipped = *onlyFaulty
+		}
 		if skipped {
 			continue
 		}
