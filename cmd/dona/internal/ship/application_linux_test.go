@@ -47,6 +47,24 @@ func TestVersionsShareAPersistentPath(t *testing.T) {
 	}
 }
 
+func TestIgnoredFilesOfAPersistentPathAreReported(t *testing.T) {
+	s := newSite(t)
+	s.unit.uid = os.Getuid()
+	s.Persist = []string{"var/uploads", "var/cache"}
+	var notes []string
+	s.note = func(text string) { notes = append(notes, text) }
+	s.installWithData("one", "first")
+	want := []string{"ignore the shipped files in var/uploads, because its data is in " + s.DataDir("var/uploads")}
+	if slices.Contains(notes, want[0]) {
+		t.Errorf("the first version has seeded the path, but got %q", notes)
+	}
+	notes = nil
+	s.installWithData("one", "edited")
+	if !slices.Equal(notes, want) {
+		t.Errorf("got %q, want %q", notes, want)
+	}
+}
+
 func TestOnlyLinksIntoTheStateDirectoryCanLeave(t *testing.T) {
 	s := newSite(t)
 	for target, want := range map[string]bool{

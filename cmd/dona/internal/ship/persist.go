@@ -130,6 +130,15 @@ func (d *Draft) link(ctx context.Context, tree *os.Root, name string) error {
 	if err != nil {
 		return err
 	}
+	if found && isShipped {
+		entries, err := fs.ReadDir(tree.FS(), name)
+		if err != nil {
+			return err
+		}
+		if len(entries) > 0 {
+			s.note("ignore the shipped files in " + name + ", because its data is in " + s.DataDir(name))
+		}
+	}
 	if err := tree.RemoveAll(name); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
 )
 
 // These mistakes are found before the command looks at the machine.
@@ -57,6 +58,21 @@ func TestRejectedExecCommandLines(t *testing.T) {
 		cmd.SetArgs(strings.Fields("no-such-site " + line))
 		if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
+	}
+}
+
+func TestARunningWorkerThatHasFailedGetsAWarning(t *testing.T) {
+	for failures, want := range map[int]string{
+		0: "",
+		2: "dona: warning: the worker queue runs v2; failures: 2; see journalctl -u dona-worker-web@queue.service\n",
+	} {
+		var stderr strings.Builder
+		var r release
+		r.app, r.service = cliapp.New(strings.NewReader(""), io.Discard, &stderr, func(string) string { return "" }), "web"
+		r.warnAboutFailures(ship.WorkerState{Name: "queue", Phase: ship.WorkerRunning, Version: "v2", Failures: failures})
+		if got := stderr.String(); got != want {
+			t.Errorf("after %d failures, got %q, want %q", failures, got, want)
 		}
 	}
 }

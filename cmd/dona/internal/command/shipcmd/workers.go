@@ -49,6 +49,7 @@ func (r *release) awaitWorker(ctx context.Context, name string) error {
 		hasCompleted := w.Phase == ship.WorkerRestarting && w.Problem == ""
 		switch {
 		case hasSwitched && (hasSettled || hasCompleted):
+			r.warnAboutFailures(w)
 			return nil
 		case hasSwitched && w.Failures >= earlierFailures+workerAttempts, time.Now().After(deadline):
 			r.printLastLines(ctx, unit)
@@ -63,5 +64,12 @@ func (r *release) awaitWorker(ctx context.Context, name string) error {
 		if err := backoff.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
+	}
+}
+
+// warnAboutFailures covers a worker that keeps failing, but runs for workerSettleTime each time.
+func (r *release) warnAboutFailures(w ship.WorkerState) {
+	if w.Failures > 0 {
+		r.app.Warnf("the worker %s %s; see journalctl -u %s", w.Name, w.Describe(), setup.WorkerUnit(r.service, w.Name))
 	}
 }
