@@ -97,7 +97,11 @@ func TestApplicationWarnings(t *testing.T) {
 
 	m.outputs["docker version"] = "28.0.1"
 	r.Persist = []string{"cache"}
-	m.setup(r, "").wantWarnings(t, "no longer get /data")
+	changed := m.setup(r, "")
+	changed.wantWarnings(t, "no longer get /data")
+	if notes := strings.Join(changed.Notes(), "\n"); !strings.Contains(notes, "dona ship web --apply-edits") {
+		t.Errorf("no note says how to release the new path: %s", notes)
+	}
 
 	m.put("/etc/dona/web.env", "A=1\nexport KEY=secret\n")
 	m.setup(site(), "").wantWarnings(t, "web.env, line 2: ignored")

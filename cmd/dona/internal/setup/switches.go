@@ -2,6 +2,7 @@ package setup
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/dodona-project/dodona/internal/signingkey"
 )
@@ -54,6 +55,11 @@ func (p *Plan) Notes() (notes []string) {
 	}
 	if site.Engine != "" && p.saved.find(site.Service).Engine == "" {
 		note("The unit of %s has the group docker, which is equivalent to root. Its containers do not; never mount %s or Docker's socket in them.", site.Service, stateDir(site.Service))
+	}
+	before := p.saved.find(site.Service)
+	isAdded := func(name string) bool { return !slices.Contains(before.Persist, name) }
+	if before.Service != "" && slices.ContainsFunc(site.Persist, isAdded) {
+		note("A new persistent path applies from the next version. To release the stable version with it, run: dona ship %s --apply-edits", site.Service)
 	}
 	if p.newCluster {
 		note("To add a plugin, run dona plugin cluster install FILE as root. It signs with %s, which the host's user cannot read.", signingkey.MachineFile)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // installWithData installs a version that ships a file in its persistent path.
@@ -137,5 +138,12 @@ func TestAVersionIsKeptWhileATaskUsesIt(t *testing.T) {
 	check(t, task.Close())
 	if removed, err := s.removeIfUnused(t.Context(), r); !removed || err != nil {
 		t.Errorf("after the task, got %t, %v", removed, err)
+	}
+}
+
+func TestWorkerThatKeepsCrashingNeedsAttention(t *testing.T) {
+	w := WorkerState{Phase: WorkerRunning, Failures: 2, Since: time.Unix(1e9, 0)}
+	if !w.NeedsAttention(w.Since.Add(5*time.Second)) || w.NeedsAttention(w.Since.Add(time.Hour)) {
+		t.Error("want a warning only until the worker has run for a while")
 	}
 }

@@ -185,6 +185,19 @@ func (v *supervisor) report(phase WorkerPhase, problem string) {
 	}
 }
 
+// NeedsAttention reports whether the worker is stopped or failing. One that keeps crashing shortly after
+// its start is running most of the time.
+func (w WorkerState) NeedsAttention(now time.Time) bool {
+	switch w.Phase {
+	case WorkerRestarting:
+		return w.Problem != ""
+	case WorkerRunning:
+		return w.Failures > 1 && now.Sub(w.Since) < time.Minute
+	default:
+		return w.Phase == WorkerStopped
+	}
+}
+
 // Describe returns the rest of a sentence that starts with the worker's name.
 func (w WorkerState) Describe() string {
 	text := "is " + string(w.Phase)

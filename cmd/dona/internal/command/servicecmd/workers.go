@@ -1,6 +1,8 @@
 package servicecmd
 
 import (
+	"time"
+
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
@@ -17,8 +19,7 @@ func addLocalState(a *cliapp.App, service string, reply *donav1.StatusReply) (te
 	for _, w := range ship.Workers(service) {
 		line := "worker " + w.Name + " " + w.Describe()
 		lines = append(lines, render.Clean(line))
-		hasFailed := w.Phase == ship.WorkerRestarting && w.Problem != ""
-		if hasFailed || w.Phase == ship.WorkerStopped {
+		if w.NeedsAttention(time.Now()) {
 			reply.Warnings = append(reply.Warnings, "the "+line+"; see journalctl -u "+setup.WorkerUnit(service, w.Name))
 		}
 	}
