@@ -72,7 +72,8 @@ func (c checkout) run(command, wantJobs string, wantSuccess bool) string {
 const (
 	viteJobs  = "Releases/vite Explore/vite"
 	allJobs   = viteJobs + " Releases/hexo"
-	guideJobs = "RealSites ShipImage ShipDirectory PackagedBackup UpgradedServer Website"
+	guideJobs = "RealSites ShipImage ShipDirectory ShipResults ShipTasks ShipAddedMachine ShipSequence ShipImageResults " +
+		"ApplicationDirectory ApplicationImage NextDirectory NextImage PackagedBackup UpgradedServer Website"
 )
 
 func TestResume(t *testing.T) {
