@@ -113,10 +113,17 @@ func (d *deployment) continueSuspicions(site *notesSite, stored *donav1.RouteTes
 		return nil
 	})
 
-	// One user cannot start a test, so this requires the stored failures.
 	user := site.newUser("v2")
 	user.save()
 	d.awaitRouteWarning(failedUsers + 1)
+
+	// The saved data of 0.7.0 has no retries, so its test continues only once some have failed.
+	other := site.newUser("v2")
+	for attempt := 0; attempt < 5 && d.runningTest() == nil; attempt++ {
+		user.save()
+		other.save()
+		time.Sleep(time.Second)
+	}
 	got := d.awaitTest()
 	got.UntilUnix = stored.GetUntilUnix()
 	if !proto.Equal(got, stored) {
