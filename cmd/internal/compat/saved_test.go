@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
+	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -201,6 +202,10 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 	if since070(released) {
 		var test donav1.RouteTest
 		must(t, proto.Unmarshal(state.Test, &test))
+		// A refused connection to a saved endpoint would count as a usual failure of v1.
+		systest.UntilWithin(t, patience, "the saved endpoints of notes to expire", func() bool {
+			return len(query(d, &donav1.StatusReply{}, "status notes").GetConfig().GetEndpoints()) == 2
+		})
 		d.continueSuspicions(d.startNotesProxy(current, "3fff:0"), &test)
 	}
 
