@@ -178,7 +178,7 @@ func (m *team) oneUserIsRefusedWithoutUnits() {
 
 func (m *team) everyUserIsLoggedOut() {
 	m.begin(4)
-	m.awaitStatus(`ROLLED_BACK.*(403|redirected)|HOLDING.*refuses most requests`) // the login redirects to a page that refuses
+	m.awaitStatus(`ROLLED_BACK.*403|HOLDING.*(403|refuses most requests)`)
 	if output := m.watch.Output(); strings.Contains(output, "PROMOTED") {
 		m.t.Errorf("v2 was promoted:\n%s", output)
 	}
