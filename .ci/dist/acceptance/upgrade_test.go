@@ -22,6 +22,7 @@ func TestUpgradedServer(t *testing.T) {
 		"0.5.0": "029097719a1ee8cdbed1b464dd07f4931d4487ce",
 		"0.6.0": "252f0afb864f25a473c557b0fbc97efe5221ea61",
 		"0.7.0": "13c0154dc3f0e4e71822a59646fe7dfcd9297e0c",
+		"0.8.0": "51c0b2805271691221611656287fc79a68950138",
 	} {
 		t.Run(version, func(t *testing.T) { testUpgrade(t, version, commit) })
 		t.Run(version+" ship", func(t *testing.T) { testShipAfterUpgrade(t, version, commit) })

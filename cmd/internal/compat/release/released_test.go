@@ -31,14 +31,7 @@ var newWarnings []correction
 
 // missingFeatures remove the expectation that a command fails because the release could not do
 // what it asks. No script that worked can depend on such a failure.
-var missingFeatures = []correction{{
-	File: "cmd/dona/internal/cli/testdata/script/plugin_kit.txt",
-	Old: `code 3 dona plugin new analysis my-check
-stderr 'cannot find the Dodona source tree; set --module-dir or DONA_MODULE_DIR'
-stderr 'a script, which requires no checkout: dona plugin install .* --exec NAME SCRIPT'
-`,
-	New: "exec dona plugin new analysis without-a-checkout\n",
-}}
+var missingFeatures []correction
 
 // quickTests cover the most commands and file formats in the least time.
 const quickTests = "^Test(Scripts|AgainstTheHost|StoreAgainstTheHost|DeclarativeGuide|ServiceFileDirectories|ServiceFileEdits|ValueFlagCommands)$"
