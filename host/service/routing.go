@@ -78,6 +78,29 @@ func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 	if s.degraded != "" && !slices.Contains(warnings, s.degraded) {
 		warnings = append(warnings, s.degraded)
 	}
+	return append(warnings, s.addressConflicts()...)
+}
+
+// maxListedProblems limits the warnings of one kind about a service's endpoints.
+const maxListedProblems = 5
+
+// addressConflicts describes the addresses that are registered in several regions.
+func (s *Snapshot) addressConflicts() (warnings []string) {
+	first := make(map[string]*donav1.Endpoint, len(s.stored))
+	for _, stored := range s.stored {
+		e := stored.message
+		if e.Region == "" {
+			continue
+		}
+		other := first[e.Address]
+		if other == nil {
+			first[e.Address] = e
+		} else if other.Region != e.Region && len(warnings) < maxListedProblems {
+			warnings = append(warnings, fmt.Sprintf(
+				"address %s is registered in two regions, as %s in %s and as %s in %s: unless their networks overlap, one of them is wrong",
+				e.Address, other.Id, other.Region, e.Id, e.Region))
+		}
+	}
 	return warnings
 }
 

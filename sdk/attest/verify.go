@@ -363,6 +363,8 @@ func (v *verifier) result(pages int) (*Result, error) {
 	}
 	open("that entries not previously verified are original: anyone with the signing key can sign a different history")
 	open("that clients reported every decision: the log contains only reported decisions")
+	open("where calls without a region limit went: they are not in these totals, and are not recorded at all until dona region set defines a region")
+	open("that an endpoint was in its region: endpoints declare their own regions")
 	return r, nil
 }
 
