@@ -13,6 +13,7 @@ var (
 	flagKeys     = "flag rollout_percent rollout_variant disabled rules rules_sha256 type default_variant definition_sha256 server_only"
 	rolloutKeys  = "id step percent from_percent requests errors missing check value bound cause verified reason config_version canary stable plugin plugin_version plugin_digest detail deferred advisory"
 	endpointKeys = "endpoint_id variant region reason"
+	regionKeys   = "region boundary networks created previous_boundary previous_networks forced"
 	pluginKeys   = "plugin_kind name version digest generation reason exit stderr_sha256 key_id"
 )
 
@@ -45,8 +46,13 @@ var kinds = func() map[string][]string {
 		"difference.accept":  "id variant differences reason",
 		"preview.create":     "id variant",
 		"quarantine.lift":    "variant reason",
-		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms",
-		"endpoint.register":  endpointKeys,
+		"policy.set":         "changed allowed_regions rule_id strategy probe hold_new_variants audit_per_batch last_resort reporters upstream_timeout_ms cross_boundary",
+		"region.set":         regionKeys,
+		"region.delete":      regionKeys,
+		"boundary.exception": "service granted",
+		"call.flow":          "caller caller_region caller_source boundary endpoint_region endpoint_source result count failed from_ms to_ms",
+		"residency.gap":      "reason caller caller_region count longest_ms from_ms to_ms",
+		"endpoint.register":  endpointKeys + " address identity region_source",
 		"endpoint.gone":      endpointKeys,
 		"call.decision":      "decision allowed_regions endpoint_id endpoint_region rule_id config_version count note from_ms to_ms",
 		"stats.gap":          "reporter_id missing reason from_ms to_ms",

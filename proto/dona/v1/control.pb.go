@@ -465,7 +465,7 @@ func (x LastResortEndpoint_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LastResortEndpoint_Cause.Descriptor instead.
 func (LastResortEndpoint_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12, 0}
 }
 
 // 0 to 14 are the operators of TargetingRule.
@@ -569,7 +569,7 @@ func (x Condition_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Condition_Operator.Descriptor instead.
 func (Condition_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21, 0}
 }
 
 type TargetingRule_Operator int32
@@ -654,7 +654,7 @@ func (x TargetingRule_Operator) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TargetingRule_Operator.Descriptor instead.
 func (TargetingRule_Operator) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type AuditEvent_Decision int32
@@ -703,7 +703,7 @@ func (x AuditEvent_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEvent_Decision.Descriptor instead.
 func (AuditEvent_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type AnalysisQuery_When int32
@@ -752,7 +752,7 @@ func (x AnalysisQuery_When) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisQuery_When.Descriptor instead.
 func (AnalysisQuery_When) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type ControlRolloutRequest_Action int32
@@ -829,7 +829,7 @@ func (x ControlRolloutRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlRolloutRequest_Action.Descriptor instead.
 func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 type RolloutStatus_State int32
@@ -896,7 +896,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 type ReleaseSummary_Level int32
@@ -951,7 +951,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1019,7 +1019,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1083,7 +1083,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1135,7 +1135,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59, 0}
 }
 
 type Deployment_State int32
@@ -1193,7 +1193,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
 }
 
 type EndpointHealth_State int32
@@ -1245,7 +1245,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1297,7 +1297,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99, 0}
 }
 
 type Empty struct {
@@ -2038,7 +2038,10 @@ type ConfigSnapshot struct {
 	Preview *PreviewTarget `protobuf:"bytes,19,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
 	// current value; absent = no calls are sampled or inspected, or the host is 0.6.0 or older. GetStatus omits it.
-	RouteWatch    *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
+	RouteWatch *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
+	// Outside checksum format 1, and safe to ignore. Only full frames have it, and the host sends
+	// one when it changes. Absent = there is no boundary, or the service is exempt.
+	Boundaries    *Boundaries `protobuf:"bytes,21,opt,name=boundaries,proto3" json:"boundaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2213,6 +2216,69 @@ func (x *ConfigSnapshot) GetRouteWatch() *RouteWatch {
 	return nil
 }
 
+func (x *ConfigSnapshot) GetBoundaries() *Boundaries {
+	if x != nil {
+		return x.Boundaries
+	}
+	return nil
+}
+
+// The boundary that a snapshot was made for. The snapshot already has only the endpoints inside
+// it, and its regions as the residency policy.
+type Boundaries struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller string                 `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"` // empty = the caller is in none
+	// The boundary of each region that has one. A client that starts in another region can tell from
+	// this that its cached snapshot does not apply.
+	ByRegion      map[string]string `protobuf:"bytes,2,rep,name=by_region,json=byRegion,proto3" json:"by_region,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Boundaries) Reset() {
+	*x = Boundaries{}
+	mi := &file_dona_v1_control_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Boundaries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Boundaries) ProtoMessage() {}
+
+func (x *Boundaries) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Boundaries.ProtoReflect.Descriptor instead.
+func (*Boundaries) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Boundaries) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *Boundaries) GetByRegion() map[string]string {
+	if x != nil {
+		return x.ByRegion
+	}
+	return nil
+}
+
 // The rollout whose preview tokens are valid. They are signed with ConfigSnapshot.cookie_key.
 type PreviewTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2224,7 +2290,7 @@ type PreviewTarget struct {
 
 func (x *PreviewTarget) Reset() {
 	*x = PreviewTarget{}
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2302,7 @@ func (x *PreviewTarget) String() string {
 func (*PreviewTarget) ProtoMessage() {}
 
 func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[9]
+	mi := &file_dona_v1_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2315,7 @@ func (x *PreviewTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewTarget.ProtoReflect.Descriptor instead.
 func (*PreviewTarget) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PreviewTarget) GetRolloutId() string {
@@ -2285,7 +2351,7 @@ type LastResort struct {
 
 func (x *LastResort) Reset() {
 	*x = LastResort{}
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2363,7 @@ func (x *LastResort) String() string {
 func (*LastResort) ProtoMessage() {}
 
 func (x *LastResort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[10]
+	mi := &file_dona_v1_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2376,7 @@ func (x *LastResort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResort.ProtoReflect.Descriptor instead.
 func (*LastResort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LastResort) GetVariants() []string {
@@ -2359,7 +2425,7 @@ type LastResortEndpoint struct {
 
 func (x *LastResortEndpoint) Reset() {
 	*x = LastResortEndpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2371,7 +2437,7 @@ func (x *LastResortEndpoint) String() string {
 func (*LastResortEndpoint) ProtoMessage() {}
 
 func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[11]
+	mi := &file_dona_v1_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2384,7 +2450,7 @@ func (x *LastResortEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastResortEndpoint.ProtoReflect.Descriptor instead.
 func (*LastResortEndpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LastResortEndpoint) GetEndpoint() *Endpoint {
@@ -2422,7 +2488,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2500,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[12]
+	mi := &file_dona_v1_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2513,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Endpoint) GetId() string {
@@ -2514,7 +2580,7 @@ type VariantWeight struct {
 
 func (x *VariantWeight) Reset() {
 	*x = VariantWeight{}
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2592,7 @@ func (x *VariantWeight) String() string {
 func (*VariantWeight) ProtoMessage() {}
 
 func (x *VariantWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[13]
+	mi := &file_dona_v1_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2605,7 @@ func (x *VariantWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantWeight.ProtoReflect.Descriptor instead.
 func (*VariantWeight) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VariantWeight) GetVariant() string {
@@ -2624,7 +2690,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2702,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[14]
+	mi := &file_dona_v1_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2715,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Route) GetName() string {
@@ -2685,7 +2751,7 @@ type SetWeightsRequest struct {
 
 func (x *SetWeightsRequest) Reset() {
 	*x = SetWeightsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2697,7 +2763,7 @@ func (x *SetWeightsRequest) String() string {
 func (*SetWeightsRequest) ProtoMessage() {}
 
 func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[15]
+	mi := &file_dona_v1_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2710,7 +2776,7 @@ func (x *SetWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetWeightsRequest) GetService() string {
@@ -2751,7 +2817,7 @@ type VariantShare struct {
 
 func (x *VariantShare) Reset() {
 	*x = VariantShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +2829,7 @@ func (x *VariantShare) String() string {
 func (*VariantShare) ProtoMessage() {}
 
 func (x *VariantShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[16]
+	mi := &file_dona_v1_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +2842,7 @@ func (x *VariantShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantShare.ProtoReflect.Descriptor instead.
 func (*VariantShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VariantShare) GetVariant() string {
@@ -2805,7 +2871,7 @@ type ResidencyPolicy struct {
 
 func (x *ResidencyPolicy) Reset() {
 	*x = ResidencyPolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2817,7 +2883,7 @@ func (x *ResidencyPolicy) String() string {
 func (*ResidencyPolicy) ProtoMessage() {}
 
 func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[17]
+	mi := &file_dona_v1_control_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2830,7 +2896,7 @@ func (x *ResidencyPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResidencyPolicy.ProtoReflect.Descriptor instead.
 func (*ResidencyPolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ResidencyPolicy) GetAllowedRegions() []string {
@@ -2875,7 +2941,7 @@ type FlagRule struct {
 
 func (x *FlagRule) Reset() {
 	*x = FlagRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +2953,7 @@ func (x *FlagRule) String() string {
 func (*FlagRule) ProtoMessage() {}
 
 func (x *FlagRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[18]
+	mi := &file_dona_v1_control_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +2966,7 @@ func (x *FlagRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagRule.ProtoReflect.Descriptor instead.
 func (*FlagRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FlagRule) GetFlag() string {
@@ -3011,7 +3077,7 @@ type FlagValue struct {
 
 func (x *FlagValue) Reset() {
 	*x = FlagValue{}
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3023,7 +3089,7 @@ func (x *FlagValue) String() string {
 func (*FlagValue) ProtoMessage() {}
 
 func (x *FlagValue) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[19]
+	mi := &file_dona_v1_control_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3036,7 +3102,7 @@ func (x *FlagValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagValue.ProtoReflect.Descriptor instead.
 func (*FlagValue) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{19}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FlagValue) GetVariant() string {
@@ -3074,7 +3140,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3086,7 +3152,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[20]
+	mi := &file_dona_v1_control_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3099,7 +3165,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{20}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Condition) GetSubject() isCondition_Subject {
@@ -3220,7 +3286,7 @@ type Bucketing struct {
 
 func (x *Bucketing) Reset() {
 	*x = Bucketing{}
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3298,7 @@ func (x *Bucketing) String() string {
 func (*Bucketing) ProtoMessage() {}
 
 func (x *Bucketing) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[21]
+	mi := &file_dona_v1_control_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3311,7 @@ func (x *Bucketing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucketing.ProtoReflect.Descriptor instead.
 func (*Bucketing) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{21}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Bucketing) GetAttribute() string {
@@ -3279,7 +3345,7 @@ type SplitShare struct {
 
 func (x *SplitShare) Reset() {
 	*x = SplitShare{}
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3291,7 +3357,7 @@ func (x *SplitShare) String() string {
 func (*SplitShare) ProtoMessage() {}
 
 func (x *SplitShare) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[22]
+	mi := &file_dona_v1_control_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3304,7 +3370,7 @@ func (x *SplitShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitShare.ProtoReflect.Descriptor instead.
 func (*SplitShare) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{22}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SplitShare) GetVariant() string {
@@ -3340,7 +3406,7 @@ type TargetingRule struct {
 
 func (x *TargetingRule) Reset() {
 	*x = TargetingRule{}
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3352,7 +3418,7 @@ func (x *TargetingRule) String() string {
 func (*TargetingRule) ProtoMessage() {}
 
 func (x *TargetingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[23]
+	mi := &file_dona_v1_control_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3365,7 +3431,7 @@ func (x *TargetingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetingRule.ProtoReflect.Descriptor instead.
 func (*TargetingRule) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{23}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TargetingRule) GetAttribute() string {
@@ -3433,7 +3499,7 @@ type SetFlagRequest struct {
 
 func (x *SetFlagRequest) Reset() {
 	*x = SetFlagRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3445,7 +3511,7 @@ func (x *SetFlagRequest) String() string {
 func (*SetFlagRequest) ProtoMessage() {}
 
 func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[24]
+	mi := &file_dona_v1_control_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3524,7 @@ func (x *SetFlagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{24}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetFlagRequest) GetRule() *FlagRule {
@@ -3515,7 +3581,7 @@ type FlagInfo struct {
 
 func (x *FlagInfo) Reset() {
 	*x = FlagInfo{}
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3593,7 @@ func (x *FlagInfo) String() string {
 func (*FlagInfo) ProtoMessage() {}
 
 func (x *FlagInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[25]
+	mi := &file_dona_v1_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3606,7 @@ func (x *FlagInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagInfo.ProtoReflect.Descriptor instead.
 func (*FlagInfo) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{25}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FlagInfo) GetDescription() string {
@@ -3585,13 +3651,16 @@ type StatsBatch struct {
 	Delayed         bool               `protobuf:"varint,13,opt,name=delayed,proto3" json:"delayed,omitempty"`                               // the batch has only items that were held back for that reason
 	SentUnixMs      int64              `protobuf:"varint,14,opt,name=sent_unix_ms,json=sentUnixMs,proto3" json:"sent_unix_ms,omitempty"`     // the caller's clock when it sent this attempt; 0 = unknown
 	Rehearsals      []*RehearsalReport `protobuf:"bytes,15,rep,name=rehearsals,proto3" json:"rehearsals,omitempty"`                          // at most one for each service
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As in WatchConfigRequest. Absent = the host uses that of the watch whose client_id is reporter_id.
+	CallerRegion  *string `protobuf:"bytes,16,opt,name=caller_region,json=callerRegion,proto3,oneof" json:"caller_region,omitempty"`
+	Dropped       uint64  `protobuf:"varint,17,opt,name=dropped,proto3" json:"dropped,omitempty"` // calls and other items for which the caller had no room, since its previous batch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatsBatch) Reset() {
 	*x = StatsBatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3603,7 +3672,7 @@ func (x *StatsBatch) String() string {
 func (*StatsBatch) ProtoMessage() {}
 
 func (x *StatsBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[26]
+	mi := &file_dona_v1_control_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3616,7 +3685,7 @@ func (x *StatsBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsBatch.ProtoReflect.Descriptor instead.
 func (*StatsBatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{26}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StatsBatch) GetCalls() []*CallOutcome {
@@ -3724,6 +3793,20 @@ func (x *StatsBatch) GetRehearsals() []*RehearsalReport {
 	return nil
 }
 
+func (x *StatsBatch) GetCallerRegion() string {
+	if x != nil && x.CallerRegion != nil {
+		return *x.CallerRegion
+	}
+	return ""
+}
+
+func (x *StatsBatch) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
 // Tells callers which routes look worse on a new version. A caller that follows it ignores
 // VariantWeight.trial_basis_points.
 type RouteWatch struct {
@@ -3741,7 +3824,7 @@ type RouteWatch struct {
 
 func (x *RouteWatch) Reset() {
 	*x = RouteWatch{}
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3753,7 +3836,7 @@ func (x *RouteWatch) String() string {
 func (*RouteWatch) ProtoMessage() {}
 
 func (x *RouteWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[27]
+	mi := &file_dona_v1_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3766,7 +3849,7 @@ func (x *RouteWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWatch.ProtoReflect.Descriptor instead.
 func (*RouteWatch) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{27}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RouteWatch) GetTests() []*RouteTest {
@@ -3823,7 +3906,7 @@ type RouteTest struct {
 
 func (x *RouteTest) Reset() {
 	*x = RouteTest{}
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3835,7 +3918,7 @@ func (x *RouteTest) String() string {
 func (*RouteTest) ProtoMessage() {}
 
 func (x *RouteTest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[28]
+	mi := &file_dona_v1_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3848,7 +3931,7 @@ func (x *RouteTest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTest.ProtoReflect.Descriptor instead.
 func (*RouteTest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{28}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RouteTest) GetVariant() string {
@@ -3937,7 +4020,7 @@ type RehearsalSettings struct {
 
 func (x *RehearsalSettings) Reset() {
 	*x = RehearsalSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3949,7 +4032,7 @@ func (x *RehearsalSettings) String() string {
 func (*RehearsalSettings) ProtoMessage() {}
 
 func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[29]
+	mi := &file_dona_v1_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3962,7 +4045,7 @@ func (x *RehearsalSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalSettings.ProtoReflect.Descriptor instead.
 func (*RehearsalSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{29}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RehearsalSettings) GetExclude() []string {
@@ -4013,7 +4096,7 @@ type BakeSettings struct {
 
 func (x *BakeSettings) Reset() {
 	*x = BakeSettings{}
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4025,7 +4108,7 @@ func (x *BakeSettings) String() string {
 func (*BakeSettings) ProtoMessage() {}
 
 func (x *BakeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[30]
+	mi := &file_dona_v1_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4038,7 +4121,7 @@ func (x *BakeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeSettings.ProtoReflect.Descriptor instead.
 func (*BakeSettings) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BakeSettings) GetVariant() string {
@@ -4085,7 +4168,7 @@ type RehearsalReport struct {
 
 func (x *RehearsalReport) Reset() {
 	*x = RehearsalReport{}
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4180,7 @@ func (x *RehearsalReport) String() string {
 func (*RehearsalReport) ProtoMessage() {}
 
 func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[31]
+	mi := &file_dona_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4193,7 @@ func (x *RehearsalReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RehearsalReport.ProtoReflect.Descriptor instead.
 func (*RehearsalReport) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RehearsalReport) GetService() string {
@@ -4179,7 +4262,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4274,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[32]
+	mi := &file_dona_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4204,7 +4287,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Page) GetUrl() string {
@@ -4265,7 +4348,7 @@ type RouteOpinions struct {
 
 func (x *RouteOpinions) Reset() {
 	*x = RouteOpinions{}
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4277,7 +4360,7 @@ func (x *RouteOpinions) String() string {
 func (*RouteOpinions) ProtoMessage() {}
 
 func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[33]
+	mi := &file_dona_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4290,7 +4373,7 @@ func (x *RouteOpinions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteOpinions.ProtoReflect.Descriptor instead.
 func (*RouteOpinions) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RouteOpinions) GetRoute() string {
@@ -4355,7 +4438,7 @@ type RoutingProblems struct {
 
 func (x *RoutingProblems) Reset() {
 	*x = RoutingProblems{}
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4367,7 +4450,7 @@ func (x *RoutingProblems) String() string {
 func (*RoutingProblems) ProtoMessage() {}
 
 func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[34]
+	mi := &file_dona_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4380,7 +4463,7 @@ func (x *RoutingProblems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutingProblems.ProtoReflect.Descriptor instead.
 func (*RoutingProblems) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RoutingProblems) GetService() string {
@@ -4423,7 +4506,7 @@ type CertificateProblem struct {
 
 func (x *CertificateProblem) Reset() {
 	*x = CertificateProblem{}
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +4518,7 @@ func (x *CertificateProblem) String() string {
 func (*CertificateProblem) ProtoMessage() {}
 
 func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[35]
+	mi := &file_dona_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4448,7 +4531,7 @@ func (x *CertificateProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateProblem.ProtoReflect.Descriptor instead.
 func (*CertificateProblem) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CertificateProblem) GetDomain() string {
@@ -4484,7 +4567,7 @@ type FlagUse struct {
 
 func (x *FlagUse) Reset() {
 	*x = FlagUse{}
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4496,7 +4579,7 @@ func (x *FlagUse) String() string {
 func (*FlagUse) ProtoMessage() {}
 
 func (x *FlagUse) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[36]
+	mi := &file_dona_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4509,7 +4592,7 @@ func (x *FlagUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagUse.ProtoReflect.Descriptor instead.
 func (*FlagUse) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FlagUse) GetService() string {
@@ -4546,7 +4629,7 @@ type OpenCalls struct {
 
 func (x *OpenCalls) Reset() {
 	*x = OpenCalls{}
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4558,7 +4641,7 @@ func (x *OpenCalls) String() string {
 func (*OpenCalls) ProtoMessage() {}
 
 func (x *OpenCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[37]
+	mi := &file_dona_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4571,7 +4654,7 @@ func (x *OpenCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCalls.ProtoReflect.Descriptor instead.
 func (*OpenCalls) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OpenCalls) GetService() string {
@@ -4636,7 +4719,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4648,7 +4731,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[38]
+	mi := &file_dona_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4661,7 +4744,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CallOutcome) GetService() string {
@@ -4800,7 +4883,7 @@ type Exposure struct {
 
 func (x *Exposure) Reset() {
 	*x = Exposure{}
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +4895,7 @@ func (x *Exposure) String() string {
 func (*Exposure) ProtoMessage() {}
 
 func (x *Exposure) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[39]
+	mi := &file_dona_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +4908,7 @@ func (x *Exposure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exposure.ProtoReflect.Descriptor instead.
 func (*Exposure) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Exposure) GetFlag() string {
@@ -4903,7 +4986,7 @@ type AuditEvent struct {
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +4998,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[40]
+	mi := &file_dona_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5011,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AuditEvent) GetService() string {
@@ -5013,7 +5096,7 @@ type AppliedConfig struct {
 
 func (x *AppliedConfig) Reset() {
 	*x = AppliedConfig{}
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5025,7 +5108,7 @@ func (x *AppliedConfig) String() string {
 func (*AppliedConfig) ProtoMessage() {}
 
 func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[41]
+	mi := &file_dona_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5038,7 +5121,7 @@ func (x *AppliedConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedConfig.ProtoReflect.Descriptor instead.
 func (*AppliedConfig) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AppliedConfig) GetService() string {
@@ -5087,7 +5170,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5182,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[42]
+	mi := &file_dona_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5195,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReportAck) GetAcceptedSequence() uint64 {
@@ -5220,7 +5303,7 @@ type StartRolloutRequest struct {
 
 func (x *StartRolloutRequest) Reset() {
 	*x = StartRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5232,7 +5315,7 @@ func (x *StartRolloutRequest) String() string {
 func (*StartRolloutRequest) ProtoMessage() {}
 
 func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[43]
+	mi := &file_dona_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5245,7 +5328,7 @@ func (x *StartRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRolloutRequest.ProtoReflect.Descriptor instead.
 func (*StartRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *StartRolloutRequest) GetService() string {
@@ -5541,7 +5624,7 @@ type ExploreLogin struct {
 
 func (x *ExploreLogin) Reset() {
 	*x = ExploreLogin{}
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5553,7 +5636,7 @@ func (x *ExploreLogin) String() string {
 func (*ExploreLogin) ProtoMessage() {}
 
 func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[44]
+	mi := &file_dona_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5566,7 +5649,7 @@ func (x *ExploreLogin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExploreLogin.ProtoReflect.Descriptor instead.
 func (*ExploreLogin) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExploreLogin) GetPage() string {
@@ -5601,7 +5684,7 @@ type RolloutStep struct {
 
 func (x *RolloutStep) Reset() {
 	*x = RolloutStep{}
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +5696,7 @@ func (x *RolloutStep) String() string {
 func (*RolloutStep) ProtoMessage() {}
 
 func (x *RolloutStep) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[45]
+	mi := &file_dona_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +5709,7 @@ func (x *RolloutStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStep.ProtoReflect.Descriptor instead.
 func (*RolloutStep) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RolloutStep) GetBasisPoints() uint32 {
@@ -5680,7 +5763,7 @@ type AnalysisQuery struct {
 
 func (x *AnalysisQuery) Reset() {
 	*x = AnalysisQuery{}
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +5775,7 @@ func (x *AnalysisQuery) String() string {
 func (*AnalysisQuery) ProtoMessage() {}
 
 func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[46]
+	mi := &file_dona_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +5788,7 @@ func (x *AnalysisQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisQuery.ProtoReflect.Descriptor instead.
 func (*AnalysisQuery) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AnalysisQuery) GetName() string {
@@ -5848,7 +5931,7 @@ type ControlRolloutRequest struct {
 
 func (x *ControlRolloutRequest) Reset() {
 	*x = ControlRolloutRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +5943,7 @@ func (x *ControlRolloutRequest) String() string {
 func (*ControlRolloutRequest) ProtoMessage() {}
 
 func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[47]
+	mi := &file_dona_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5873,7 +5956,7 @@ func (x *ControlRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ControlRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ControlRolloutRequest) GetService() string {
@@ -5961,7 +6044,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6056,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[48]
+	mi := &file_dona_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6069,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -6263,7 +6346,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6275,7 +6358,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6288,7 +6371,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -6382,7 +6465,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6394,7 +6477,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6407,7 +6490,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -6459,7 +6542,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6471,7 +6554,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6484,7 +6567,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -6536,7 +6619,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6548,7 +6631,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6561,7 +6644,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -6672,7 +6755,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6684,7 +6767,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6697,7 +6780,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -6776,7 +6859,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6788,7 +6871,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6801,7 +6884,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -6854,7 +6937,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6866,7 +6949,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6879,7 +6962,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Artifact) GetService() string {
@@ -6943,7 +7026,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6955,7 +7038,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6968,7 +7051,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -7014,7 +7097,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7026,7 +7109,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7039,7 +7122,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Release) GetService() string {
@@ -7111,7 +7194,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7123,7 +7206,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7136,7 +7219,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -7212,7 +7295,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7307,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7320,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Deployment) GetId() string {
@@ -7316,7 +7399,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7328,7 +7411,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7341,7 +7424,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -7391,7 +7474,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7403,7 +7486,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7416,7 +7499,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -7463,13 +7546,14 @@ type SetServicePolicyRequest struct {
 	Reporters         []string               `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                                   // the caller services whose reports count toward rollouts; replaces the list
 	ClearReporters    bool                   `protobuf:"varint,12,opt,name=clear_reporters,json=clearReporters,proto3" json:"clear_reporters,omitempty"`                  // count the reports of all callers
 	UpstreamTimeoutMs *uint32                `protobuf:"varint,13,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3,oneof" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint, at most 24 h; 0 = the proxy's default
+	CrossBoundary     *bool                  `protobuf:"varint,14,opt,name=cross_boundary,json=crossBoundary,proto3,oneof" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it; requires the admin role
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7481,7 +7565,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7494,7 +7578,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -7588,6 +7672,13 @@ func (x *SetServicePolicyRequest) GetUpstreamTimeoutMs() uint32 {
 	return 0
 }
 
+func (x *SetServicePolicyRequest) GetCrossBoundary() bool {
+	if x != nil && x.CrossBoundary != nil {
+		return *x.CrossBoundary
+	}
+	return false
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -7597,7 +7688,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7609,7 +7700,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7622,7 +7713,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -7659,7 +7750,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7762,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7775,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -7830,7 +7921,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7842,7 +7933,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7855,7 +7946,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -7929,7 +8020,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7941,7 +8032,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7954,7 +8045,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -8014,7 +8105,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8026,7 +8117,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8039,7 +8130,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -8103,7 +8194,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8115,7 +8206,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8128,7 +8219,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -8171,7 +8262,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8183,7 +8274,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8196,7 +8287,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -8238,7 +8329,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +8341,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8354,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -8348,13 +8439,14 @@ type ServicePolicy struct {
 	LastResortDisabled bool                   `protobuf:"varint,8,opt,name=last_resort_disabled,json=lastResortDisabled,proto3" json:"last_resort_disabled,omitempty"`
 	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"`                                              // the caller services whose reports count toward rollouts; empty = all
 	UpstreamTimeoutMs  uint32                 `protobuf:"varint,10,opt,name=upstream_timeout_ms,json=upstreamTimeoutMs,proto3" json:"upstream_timeout_ms,omitempty"` // how long dona proxy waits for an endpoint; 0 = the proxy's default
+	CrossBoundary      bool                   `protobuf:"varint,11,opt,name=cross_boundary,json=crossBoundary,proto3" json:"cross_boundary,omitempty"`               // callers inside a boundary may use endpoints outside it
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8366,7 +8458,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8379,7 +8471,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -8452,6 +8544,13 @@ func (x *ServicePolicy) GetUpstreamTimeoutMs() uint32 {
 	return 0
 }
 
+func (x *ServicePolicy) GetCrossBoundary() bool {
+	if x != nil {
+		return x.CrossBoundary
+	}
+	return false
+}
+
 type ExposureCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"`
@@ -8465,7 +8564,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +8576,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +8589,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -8541,7 +8640,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8553,7 +8652,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8566,7 +8665,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -8616,7 +8715,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8628,7 +8727,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8641,7 +8740,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Ingress) GetService() string {
@@ -8682,7 +8781,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8694,7 +8793,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8707,7 +8806,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -8733,7 +8832,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8745,7 +8844,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8758,7 +8857,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -8779,7 +8878,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8791,7 +8890,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8804,7 +8903,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SharedService) GetService() string {
@@ -8837,7 +8936,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8849,7 +8948,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8862,7 +8961,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -8881,7 +8980,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8893,7 +8992,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8906,7 +9005,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -8925,7 +9024,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8937,7 +9036,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8950,7 +9049,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -8969,7 +9068,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8981,7 +9080,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8994,7 +9093,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -9014,7 +9113,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9125,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9138,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -9066,7 +9165,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9078,7 +9177,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9091,7 +9190,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -9118,7 +9217,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9130,7 +9229,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9143,7 +9242,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -9168,7 +9267,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9180,7 +9279,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9193,7 +9292,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 type ListServicesReply struct {
@@ -9205,7 +9304,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9217,7 +9316,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9230,7 +9329,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -9255,7 +9354,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9267,7 +9366,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9280,7 +9379,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -9345,7 +9444,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9357,7 +9456,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9370,7 +9469,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -9444,7 +9543,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9456,7 +9555,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9469,7 +9568,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -9614,7 +9713,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9626,7 +9725,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9639,7 +9738,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -9753,7 +9852,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9765,7 +9864,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9778,7 +9877,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -9908,7 +10007,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9920,7 +10019,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9933,7 +10032,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -9977,7 +10076,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9989,7 +10088,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10002,7 +10101,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -10053,7 +10152,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10065,7 +10164,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10078,7 +10177,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -10151,7 +10250,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10163,7 +10262,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10176,7 +10275,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -10278,7 +10377,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10290,7 +10389,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10303,7 +10402,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -10537,7 +10636,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10549,7 +10648,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10562,7 +10661,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -10600,7 +10699,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10612,7 +10711,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10625,7 +10724,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -10674,7 +10773,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10686,7 +10785,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[100]
+	mi := &file_dona_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10699,7 +10798,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -10736,7 +10835,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10748,7 +10847,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[101]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10761,7 +10860,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -10876,7 +10975,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vlistener_id\x18\t \x01(\tR\n" +
 	"listenerId\x12+\n" +
 	"\x11supports_previews\x18\n" +
-	" \x01(\bR\x10supportsPreviews\"\xdb\b\n" +
+	" \x01(\bR\x10supportsPreviews\"\x90\t\n" +
 	"\x0eConfigSnapshot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12/\n" +
@@ -10901,7 +11000,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\trehearsal\x18\x12 \x01(\v2\x1a.dona.v1.RehearsalSettingsR\trehearsal\x120\n" +
 	"\apreview\x18\x13 \x01(\v2\x16.dona.v1.PreviewTargetR\apreview\x124\n" +
 	"\vroute_watch\x18\x14 \x01(\v2\x13.dona.v1.RouteWatchR\n" +
-	"routeWatch\"O\n" +
+	"routeWatch\x123\n" +
+	"\n" +
+	"boundaries\x18\x15 \x01(\v2\x13.dona.v1.BoundariesR\n" +
+	"boundaries\"O\n" +
 	"\x04Form\x12\x14\n" +
 	"\x10FORM_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFORM_FULL\x10\x01\x12\x0e\n" +
@@ -10913,7 +11015,14 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fSECTION_WEIGHTS\x10\x01\x12\x15\n" +
 	"\x11SECTION_RESIDENCY\x10\x02\x12\x10\n" +
 	"\fSECTION_PLAN\x10\x03\x12 \n" +
-	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"H\n" +
+	"\x1cSECTION_QUARANTINED_VARIANTS\x10\x04\"\xa1\x01\n" +
+	"\n" +
+	"Boundaries\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12>\n" +
+	"\tby_region\x18\x02 \x03(\v2!.dona.v1.Boundaries.ByRegionEntryR\bbyRegion\x1a;\n" +
+	"\rByRegionEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\rPreviewTarget\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x18\n" +
@@ -11071,7 +11180,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vserver_only\x18\x03 \x01(\bR\n" +
-	"serverOnly\"\x91\x05\n" +
+	"serverOnly\"\xe7\x05\n" +
 	"\n" +
 	"StatsBatch\x12*\n" +
 	"\x05calls\x18\x01 \x03(\v2\x14.dona.v1.CallOutcomeR\x05calls\x12/\n" +
@@ -11094,7 +11203,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"sentUnixMs\x128\n" +
 	"\n" +
 	"rehearsals\x18\x0f \x03(\v2\x18.dona.v1.RehearsalReportR\n" +
-	"rehearsals\"\xc3\x01\n" +
+	"rehearsals\x12(\n" +
+	"\rcaller_region\x18\x10 \x01(\tH\x00R\fcallerRegion\x88\x01\x01\x12\x18\n" +
+	"\adropped\x18\x11 \x01(\x04R\adroppedB\x10\n" +
+	"\x0e_caller_region\"\xc3\x01\n" +
 	"\n" +
 	"RouteWatch\x12(\n" +
 	"\x05tests\x18\x01 \x03(\v2\x12.dona.v1.RouteTestR\x05tests\x12%\n" +
@@ -11571,7 +11683,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x03(\tR\tconsumers\x12'\n" +
 	"\x0fallowed_regions\x18\x03 \x03(\tR\x0eallowedRegions\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x96\x05\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\xd5\x05\n" +
 	"\x17SetServicePolicyRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x126\n" +
 	"\tresidency\x18\x02 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
@@ -11587,11 +11699,13 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"lastResort\x88\x01\x01\x12\x1c\n" +
 	"\treporters\x18\v \x03(\tR\treporters\x12'\n" +
 	"\x0fclear_reporters\x18\f \x01(\bR\x0eclearReporters\x123\n" +
-	"\x13upstream_timeout_ms\x18\r \x01(\rH\x03R\x11upstreamTimeoutMs\x88\x01\x01B\x14\n" +
+	"\x13upstream_timeout_ms\x18\r \x01(\rH\x03R\x11upstreamTimeoutMs\x88\x01\x01\x12*\n" +
+	"\x0ecross_boundary\x18\x0e \x01(\bH\x04R\rcrossBoundary\x88\x01\x01B\x14\n" +
 	"\x12_hold_new_variantsB\x12\n" +
 	"\x10_audit_per_batchB\x0e\n" +
 	"\f_last_resortB\x16\n" +
-	"\x14_upstream_timeout_ms\",\n" +
+	"\x14_upstream_timeout_msB\x11\n" +
+	"\x0f_cross_boundary\",\n" +
 	"\x10GetStatusRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\"\xab\a\n" +
 	"\vStatusReply\x12/\n" +
@@ -11674,7 +11788,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATE_AVAILABLE\x10\x01\x12\x11\n" +
 	"\rSTATE_SUSPECT\x10\x02\x12\x13\n" +
-	"\x0fSTATE_UNHEALTHY\x10\x03\"\xcb\x03\n" +
+	"\x0fSTATE_UNHEALTHY\x10\x03\"\xf2\x03\n" +
 	"\rServicePolicy\x126\n" +
 	"\tresidency\x18\x01 \x01(\v2\x18.dona.v1.ResidencyPolicyR\tresidency\x12\x1a\n" +
 	"\bstrategy\x18\x02 \x01(\tR\bstrategy\x12@\n" +
@@ -11686,7 +11800,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x14last_resort_disabled\x18\b \x01(\bR\x12lastResortDisabled\x12\x1c\n" +
 	"\treporters\x18\t \x03(\tR\treporters\x12.\n" +
 	"\x13upstream_timeout_ms\x18\n" +
-	" \x01(\rR\x11upstreamTimeoutMs\"\xa3\x01\n" +
+	" \x01(\rR\x11upstreamTimeoutMs\x12%\n" +
+	"\x0ecross_boundary\x18\v \x01(\bR\rcrossBoundary\"\xa3\x01\n" +
 	"\rExposureCount\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12'\n" +
@@ -11962,7 +12077,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 21)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -11994,291 +12109,295 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(*RegisterAck)(nil),                  // 27: dona.v1.RegisterAck
 	(*WatchConfigRequest)(nil),           // 28: dona.v1.WatchConfigRequest
 	(*ConfigSnapshot)(nil),               // 29: dona.v1.ConfigSnapshot
-	(*PreviewTarget)(nil),                // 30: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 31: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 32: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 33: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 34: dona.v1.VariantWeight
-	(*Route)(nil),                        // 35: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 36: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 37: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 38: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 39: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 40: dona.v1.FlagValue
-	(*Condition)(nil),                    // 41: dona.v1.Condition
-	(*Bucketing)(nil),                    // 42: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 43: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 44: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 45: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 46: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 47: dona.v1.StatsBatch
-	(*RouteWatch)(nil),                   // 48: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 49: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 50: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 51: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 52: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 53: dona.v1.Page
-	(*RouteOpinions)(nil),                // 54: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 55: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 56: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 57: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 58: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 59: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 60: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 61: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 62: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 63: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 64: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 65: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 66: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 67: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 68: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 69: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 70: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 71: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 72: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 73: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 74: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 75: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 76: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 77: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 78: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 79: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 80: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 81: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 82: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 83: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 84: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 85: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 86: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 87: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 88: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 89: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 90: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 91: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 92: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 93: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 94: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 95: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 96: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 97: dona.v1.IngressRules
-	(*SharedService)(nil),                // 98: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 99: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 100: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 101: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 102: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 103: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 104: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 105: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 106: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 107: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 108: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 109: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 110: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 111: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 112: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 113: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 114: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 115: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 116: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 117: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 118: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 119: dona.v1.ShapeObservation
-	nil,                                  // 120: dona.v1.EndpointHeartbeat.LabelsEntry
-	(*ReleaseSummary_Evidence)(nil),      // 121: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 122: dona.v1.ReleaseSummary.Action
-	nil,                                  // 123: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 124: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 125: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 126: dona.v1.Release.ConfigEntry
-	nil,                                  // 127: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 128: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 129: google.protobuf.Struct
+	(*Boundaries)(nil),                   // 30: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 31: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 32: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 33: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 34: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 35: dona.v1.VariantWeight
+	(*Route)(nil),                        // 36: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 37: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 38: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 39: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 40: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 41: dona.v1.FlagValue
+	(*Condition)(nil),                    // 42: dona.v1.Condition
+	(*Bucketing)(nil),                    // 43: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 44: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 45: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 46: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 47: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 48: dona.v1.StatsBatch
+	(*RouteWatch)(nil),                   // 49: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 50: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 51: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 52: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 53: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 54: dona.v1.Page
+	(*RouteOpinions)(nil),                // 55: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 56: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 57: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 58: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 59: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 60: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 61: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 62: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 63: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 64: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 65: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 66: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 67: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 68: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 69: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 70: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 71: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 72: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 73: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 74: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 75: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 76: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 77: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 78: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 79: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 80: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 81: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 82: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 83: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 84: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 85: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 86: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 87: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 88: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 89: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 90: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 91: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 92: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 93: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 94: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 95: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 96: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 97: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 98: dona.v1.IngressRules
+	(*SharedService)(nil),                // 99: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 100: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 101: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 102: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 103: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 104: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 105: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 106: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 107: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 108: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 109: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 110: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 111: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 112: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 113: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 114: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 115: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 116: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 117: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 118: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 119: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 120: dona.v1.ShapeObservation
+	nil,                                  // 121: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 122: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 123: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 124: dona.v1.ReleaseSummary.Action
+	nil,                                  // 125: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 126: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 127: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 128: dona.v1.Release.ConfigEntry
+	nil,                                  // 129: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 130: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 131: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	120, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	121, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
 	23,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
 	24,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	33,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	34,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	39,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	38,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	128, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	34,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	35,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	40,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	39,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	130, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	31,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	50,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	30,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	48,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	32,  // 14: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	34,  // 15: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	33,  // 16: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
-	7,   // 17: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	35,  // 18: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	37,  // 19: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	44,  // 20: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
-	0,   // 21: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	40,  // 22: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	41,  // 23: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
-	8,   // 24: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	42,  // 25: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
-	9,   // 26: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	41,  // 27: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	43,  // 28: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	42,  // 29: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	39,  // 30: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	46,  // 31: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	59,  // 32: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	60,  // 33: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	61,  // 34: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	62,  // 35: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	59,  // 36: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	58,  // 37: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	57,  // 38: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	55,  // 39: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	52,  // 40: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	49,  // 41: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	51,  // 42: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	53,  // 43: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	54,  // 44: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	54,  // 45: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	56,  // 46: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	117, // 47: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
-	1,   // 48: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
-	10,  // 49: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	67,  // 50: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	66,  // 51: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	35,  // 52: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	65,  // 53: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	129, // 54: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	11,  // 55: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	12,  // 56: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	13,  // 57: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	73,  // 58: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	66,  // 59: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	71,  // 60: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	72,  // 61: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	70,  // 62: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	14,  // 63: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	121, // 64: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	122, // 65: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	16,  // 66: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 67: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	123, // 68: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	124, // 69: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	125, // 70: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	126, // 71: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	17,  // 72: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	64,  // 73: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	17,  // 74: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	18,  // 75: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	38,  // 76: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	129, // 77: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	129, // 78: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	29,  // 79: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	69,  // 80: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	74,  // 81: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	80,  // 82: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	94,  // 83: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	95,  // 84: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	98,  // 85: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	93,  // 86: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	92,  // 87: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	90,  // 88: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	127, // 89: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	33,  // 90: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	86,  // 91: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	87,  // 92: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	88,  // 93: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	89,  // 94: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	91,  // 95: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	19,  // 96: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	38,  // 97: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	129, // 98: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	129, // 99: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 100: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	62,  // 101: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	95,  // 102: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	76,  // 103: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	78,  // 104: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	113, // 105: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	113, // 106: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	113, // 107: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	113, // 108: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	113, // 109: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	113, // 110: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	113, // 111: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	54,  // 112: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	112, // 113: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	111, // 114: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	24,  // 115: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	118, // 116: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 117: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	115, // 118: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	115, // 119: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	114, // 120: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	115, // 121: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	115, // 122: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	116, // 123: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 124: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 125: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	119, // 126: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	118, // 127: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	20,  // 128: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	15,  // 129: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	22,  // 130: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	28,  // 131: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	47,  // 132: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	96,  // 133: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	25,  // 134: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	45,  // 135: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	64,  // 136: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	68,  // 137: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	36,  // 138: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	75,  // 139: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	77,  // 140: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	79,  // 141: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	81,  // 142: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	82,  // 143: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	83,  // 144: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	84,  // 145: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	84,  // 146: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	106, // 147: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	99,  // 148: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	101, // 149: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	103, // 150: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	104, // 151: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	105, // 152: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	108, // 153: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	27,  // 154: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	29,  // 155: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	63,  // 156: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	97,  // 157: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	26,  // 158: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	21,  // 159: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	21,  // 160: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	69,  // 161: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	21,  // 162: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	76,  // 163: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	78,  // 164: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	80,  // 165: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	21,  // 166: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	21,  // 167: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	21,  // 168: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	85,  // 169: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	85,  // 170: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	107, // 171: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	100, // 172: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	102, // 173: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	21,  // 174: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	21,  // 175: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	21,  // 176: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	109, // 177: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	154, // [154:178] is the sub-list for method output_type
-	130, // [130:154] is the sub-list for method input_type
-	130, // [130:130] is the sub-list for extension type_name
-	130, // [130:130] is the sub-list for extension extendee
-	0,   // [0:130] is the sub-list for field type_name
+	32,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	51,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	31,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	49,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	30,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	122, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	33,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	35,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	34,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	7,   // 19: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
+	36,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	38,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	45,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	0,   // 23: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
+	41,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	42,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	8,   // 26: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
+	43,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	9,   // 28: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
+	42,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	44,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	43,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	40,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	47,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	60,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	61,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	62,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	63,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	60,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	59,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	58,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	56,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	53,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	50,  // 43: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	52,  // 44: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	54,  // 45: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	55,  // 46: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	55,  // 47: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	57,  // 48: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	118, // 49: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	1,   // 50: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
+	10,  // 51: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
+	68,  // 52: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	67,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	36,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	66,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	131, // 56: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	11,  // 57: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	12,  // 58: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	13,  // 59: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	74,  // 60: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	67,  // 61: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	72,  // 62: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	73,  // 63: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	71,  // 64: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	14,  // 65: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	123, // 66: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	124, // 67: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	16,  // 68: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 69: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	125, // 70: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	126, // 71: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	127, // 72: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	128, // 73: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	17,  // 74: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	65,  // 75: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	17,  // 76: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	18,  // 77: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	39,  // 78: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	131, // 79: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	131, // 80: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	29,  // 81: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	70,  // 82: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	75,  // 83: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	81,  // 84: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	95,  // 85: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	96,  // 86: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	99,  // 87: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	94,  // 88: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	93,  // 89: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	91,  // 90: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	129, // 91: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	34,  // 92: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	87,  // 93: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	88,  // 94: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	89,  // 95: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	90,  // 96: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	92,  // 97: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	19,  // 98: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	39,  // 99: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	131, // 100: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	131, // 101: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 102: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	63,  // 103: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	96,  // 104: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	77,  // 105: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	79,  // 106: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	114, // 107: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	114, // 108: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	114, // 109: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	114, // 110: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	114, // 111: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	114, // 112: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	114, // 113: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	55,  // 114: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	113, // 115: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	112, // 116: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	24,  // 117: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	119, // 118: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 119: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	116, // 120: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	116, // 121: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	115, // 122: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	116, // 123: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	116, // 124: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	117, // 125: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 126: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 127: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	120, // 128: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	119, // 129: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	20,  // 130: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	15,  // 131: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	22,  // 132: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	28,  // 133: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	48,  // 134: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	97,  // 135: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	25,  // 136: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	46,  // 137: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	65,  // 138: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	69,  // 139: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	37,  // 140: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	76,  // 141: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	78,  // 142: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	80,  // 143: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	82,  // 144: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	83,  // 145: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	84,  // 146: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	85,  // 147: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	85,  // 148: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	107, // 149: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	100, // 150: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	102, // 151: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	104, // 152: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	105, // 153: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	106, // 154: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	109, // 155: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	27,  // 156: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	29,  // 157: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	64,  // 158: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	98,  // 159: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	26,  // 160: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	21,  // 161: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	21,  // 162: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	70,  // 163: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	21,  // 164: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	77,  // 165: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	79,  // 166: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	81,  // 167: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	21,  // 168: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	21,  // 169: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	21,  // 170: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	86,  // 171: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	86,  // 172: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	108, // 173: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	101, // 174: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	103, // 175: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	21,  // 176: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	21,  // 177: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	21,  // 178: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	110, // 179: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	156, // [156:180] is the sub-list for method output_type
+	132, // [132:156] is the sub-list for method input_type
+	132, // [132:132] is the sub-list for extension type_name
+	132, // [132:132] is the sub-list for extension extendee
+	0,   // [0:132] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -12288,22 +12407,23 @@ func file_dona_v1_control_proto_init() {
 	}
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[20].OneofWrappers = []any{
+	file_dona_v1_control_proto_msgTypes[21].OneofWrappers = []any{
 		(*Condition_Attribute)(nil),
 		(*Condition_Segment)(nil),
 		(*Condition_Flag)(nil),
 		(*Condition_BasisPoints)(nil),
 	}
-	file_dona_v1_control_proto_msgTypes[43].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[58].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[62].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[27].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[44].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[59].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[63].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
 			NumEnums:      21,
-			NumMessages:   107,
+			NumMessages:   109,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

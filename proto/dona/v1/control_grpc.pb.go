@@ -61,6 +61,9 @@ type ControlPlaneClient interface {
 	//
 	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
+	// An endpoint whose address lies only in another region's networks is accepted, but gets no
+	// traffic. The response header dona-warning then has the reason.
+	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
 	//     fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
@@ -87,6 +90,9 @@ type ControlPlaneClient interface {
 	//
 	// The first change is sent immediately; later ones are coalesced for 20 to 500 ms.
 	// Removals, rollbacks, quarantine and residency changes skip the delay.
+	//
+	// A caller inside a boundary gets only the endpoints inside it. If it presents the current
+	// version with another boundary's checksum, the host makes a new version.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
@@ -126,6 +132,7 @@ type ControlPlaneClient interface {
 	// Audit: per service and summary interval, one `call.decision` per rule, region and
 	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
 	// violations, and reports for services with audit_per_batch, are appended immediately.
+	// While a region is defined, calls are durable too, and are counted in `call.flow`.
 	ReportStats(ctx context.Context, in *StatsBatch, opts ...grpc.CallOption) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.
@@ -725,6 +732,9 @@ type ControlPlaneServer interface {
 	//
 	// If many endpoints disappear together, the host delays removals and raises an alarm.
 	//
+	// An endpoint whose address lies only in another region's networks is accepted, but gets no
+	// traffic. The response header dona-warning then has the reason.
+	//
 	// Errors:
 	//   - INVALID_ARGUMENT: the first message is missing or invalid; a later one changes
 	//     fields 1 to 6 (empty means unchanged) or has a utilization outside 0 to 1. The
@@ -751,6 +761,9 @@ type ControlPlaneServer interface {
 	//
 	// The first change is sent immediately; later ones are coalesced for 20 to 500 ms.
 	// Removals, rollbacks, quarantine and residency changes skip the delay.
+	//
+	// A caller inside a boundary gets only the endpoints inside it. If it presents the current
+	// version with another boundary's checksum, the host makes a new version.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: a name is invalid, or last_checksum is neither empty nor 32
@@ -790,6 +803,7 @@ type ControlPlaneServer interface {
 	// Audit: per service and summary interval, one `call.decision` per rule, region and
 	// decision, one `flag.exposure`, and `stats.gap` if reports were lost. Residency
 	// violations, and reports for services with audit_per_batch, are appended immediately.
+	// While a region is defined, calls are durable too, and are counted in `call.flow`.
 	ReportStats(context.Context, *StatsBatch) (*ReportAck, error)
 	// Streams the ingress rules that the caller may use: the full list first, and
 	// again whenever a rule or a sharing policy changes it.

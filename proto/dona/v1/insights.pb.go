@@ -1067,7 +1067,8 @@ type ExplainRequest struct {
 	Flag          string                 `protobuf:"bytes,2,opt,name=flag,proto3" json:"flag,omitempty"` // evaluate only this flag, and make no routing decision
 	Unit          string                 `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
 	Attributes    *structpb.Struct       `protobuf:"bytes,4,opt,name=attributes,proto3" json:"attributes,omitempty"`
-	Regions       []string               `protobuf:"bytes,5,rep,name=regions,proto3" json:"regions,omitempty"` // allowed to serve the request; empty = any
+	Regions       []string               `protobuf:"bytes,5,rep,name=regions,proto3" json:"regions,omitempty"`                               // allowed to serve the request; empty = any
+	CallerRegion  string                 `protobuf:"bytes,6,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"` // decide as a caller in this region, which may be inside a boundary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,15 +1138,24 @@ func (x *ExplainRequest) GetRegions() []string {
 	return nil
 }
 
+func (x *ExplainRequest) GetCallerRegion() string {
+	if x != nil {
+		return x.CallerRegion
+	}
+	return ""
+}
+
 type ExplainReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // of the snapshot
 	Stages        []*ExplainStage        `protobuf:"bytes,2,rep,name=stages,proto3" json:"stages,omitempty"`
-	Decision      string                 `protobuf:"bytes,3,opt,name=decision,proto3" json:"decision,omitempty"` // the kind of rule that decided
-	Flag          string                 `protobuf:"bytes,4,opt,name=flag,proto3" json:"flag,omitempty"`         // the routing flag that decided, if any
-	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // absent if none can serve
-	Error         string                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`       // why no endpoint can serve
-	Flags         []*ExplainedFlag       `protobuf:"bytes,7,rep,name=flags,proto3" json:"flags,omitempty"`       // the requested flag, or all value flags
+	Decision      string                 `protobuf:"bytes,3,opt,name=decision,proto3" json:"decision,omitempty"`                             // the kind of rule that decided
+	Flag          string                 `protobuf:"bytes,4,opt,name=flag,proto3" json:"flag,omitempty"`                                     // the routing flag that decided, if any
+	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                             // absent if none can serve
+	Error         string                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`                                   // why no endpoint can serve
+	Flags         []*ExplainedFlag       `protobuf:"bytes,7,rep,name=flags,proto3" json:"flags,omitempty"`                                   // the requested flag, or all value flags
+	CallerRegion  string                 `protobuf:"bytes,8,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"` // as requested; hosts up to 0.8.0 ignore it, and leave this empty
+	Boundary      string                 `protobuf:"bytes,9,opt,name=boundary,proto3" json:"boundary,omitempty"`                             // that restricted the decision; empty = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1227,6 +1237,20 @@ func (x *ExplainReply) GetFlags() []*ExplainedFlag {
 		return x.Flags
 	}
 	return nil
+}
+
+func (x *ExplainReply) GetCallerRegion() string {
+	if x != nil {
+		return x.CallerRegion
+	}
+	return ""
+}
+
+func (x *ExplainReply) GetBoundary() string {
+	if x != nil {
+		return x.Boundary
+	}
+	return ""
 }
 
 type ExplainStage struct {
@@ -1459,7 +1483,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\tR\x06sha256\"&\n" +
 	"\x10GetEvidenceReply\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xa5\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xca\x01\n" +
 	"\x0eExplainRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x12\n" +
@@ -1467,7 +1491,8 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x04 \x01(\v2\x17.google.protobuf.StructR\n" +
 	"attributes\x12\x18\n" +
-	"\aregions\x18\x05 \x03(\tR\aregions\"\xfa\x01\n" +
+	"\aregions\x18\x05 \x03(\tR\aregions\x12#\n" +
+	"\rcaller_region\x18\x06 \x01(\tR\fcallerRegion\"\xbb\x02\n" +
 	"\fExplainReply\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12-\n" +
 	"\x06stages\x18\x02 \x03(\v2\x15.dona.v1.ExplainStageR\x06stages\x12\x1a\n" +
@@ -1475,7 +1500,9 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\x04flag\x18\x04 \x01(\tR\x04flag\x12-\n" +
 	"\bendpoint\x18\x05 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12,\n" +
-	"\x05flags\x18\a \x03(\v2\x16.dona.v1.ExplainedFlagR\x05flags\"R\n" +
+	"\x05flags\x18\a \x03(\v2\x16.dona.v1.ExplainedFlagR\x05flags\x12#\n" +
+	"\rcaller_region\x18\b \x01(\tR\fcallerRegion\x12\x1a\n" +
+	"\bboundary\x18\t \x01(\tR\bboundary\"R\n" +
 	"\fExplainStage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x16\n" +

@@ -35,6 +35,7 @@ type HostRecord struct {
 	Authorities        []string               `protobuf:"bytes,7,rep,name=authorities,proto3" json:"authorities,omitempty"`                                             // key ids of the authorities whose keys it has
 	Installed          *HostPlugins           `protobuf:"bytes,15,opt,name=installed,proto3" json:"installed,omitempty"`                                                // absent if the host does not report its plugins
 	RunsAfterPromotion bool                   `protobuf:"varint,16,opt,name=runs_after_promotion,json=runsAfterPromotion,proto3" json:"runs_after_promotion,omitempty"` // it knows AnalysisQuery.after_promotion_seconds
+	EnforcesBoundaries bool                   `protobuf:"varint,17,opt,name=enforces_boundaries,json=enforcesBoundaries,proto3" json:"enforces_boundaries,omitempty"`   // it knows regions
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -128,6 +129,13 @@ func (x *HostRecord) GetInstalled() *HostPlugins {
 func (x *HostRecord) GetRunsAfterPromotion() bool {
 	if x != nil {
 		return x.RunsAfterPromotion
+	}
+	return false
+}
+
+func (x *HostRecord) GetEnforcesBoundaries() bool {
+	if x != nil {
+		return x.EnforcesBoundaries
 	}
 	return false
 }
@@ -594,7 +602,7 @@ var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xa5\x02\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xd6\x02\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -606,7 +614,8 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\aprocess\x18\x06 \x01(\tR\aprocess\x12 \n" +
 	"\vauthorities\x18\a \x03(\tR\vauthorities\x123\n" +
 	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\x120\n" +
-	"\x14runs_after_promotion\x18\x10 \x01(\bR\x12runsAfterPromotion\"=\n" +
+	"\x14runs_after_promotion\x18\x10 \x01(\bR\x12runsAfterPromotion\x12/\n" +
+	"\x13enforces_boundaries\x18\x11 \x01(\bR\x12enforcesBoundaries\"=\n" +
 	"\aAdopted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +

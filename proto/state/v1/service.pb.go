@@ -535,20 +535,23 @@ func (x *Cell) GetEmptySinceMs() int64 {
 
 // svc/<service>/ep/<id>; index svc/<service>/ep.
 type EndpointState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Endpoint      *v1.Endpoint           `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	Labels        map[string]string      `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Capacity      uint32                 `protobuf:"varint,3,opt,name=capacity,proto3" json:"capacity,omitempty"`
-	RegisteredMs  int64                  `protobuf:"varint,4,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
-	Generation    uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"` // of the registration that wrote it
-	Draining      bool                   `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`
-	Out           bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"` // found unhealthy: kept out of the snapshot
-	InstanceId    uint64                 `protobuf:"fixed64,8,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	Failed        bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
-	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`                        // the controller that syncs it; empty if it has a lease
-	Stopped       bool                   `protobuf:"varint,11,opt,name=stopped,proto3" json:"stopped,omitempty"`                     // synced and draining, and no longer serves
-	ReleaseId     string                 `protobuf:"bytes,12,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"` // as the endpoint states it; empty = unknown
-	Failure       string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Endpoint     *v1.Endpoint           `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	Labels       map[string]string      `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Capacity     uint32                 `protobuf:"varint,3,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	RegisteredMs int64                  `protobuf:"varint,4,opt,name=registered_ms,json=registeredMs,proto3" json:"registered_ms,omitempty"`
+	Generation   uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"` // of the registration that wrote it
+	Draining     bool                   `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`
+	Out          bool                   `protobuf:"varint,7,opt,name=out,proto3" json:"out,omitempty"` // found unhealthy: kept out of the snapshot
+	InstanceId   uint64                 `protobuf:"fixed64,8,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	Failed       bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
+	Source       string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"`                        // the controller that syncs it; empty if it has a lease
+	Stopped      bool                   `protobuf:"varint,11,opt,name=stopped,proto3" json:"stopped,omitempty"`                     // synced and draining, and no longer serves
+	ReleaseId    string                 `protobuf:"bytes,12,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"` // as the endpoint states it; empty = unknown
+	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
+	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
+	// Snapshots with a higher version have this registration. Absent if an older host wrote the record.
+	AfterVersion  *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -672,6 +675,20 @@ func (x *EndpointState) GetFailure() string {
 		return x.Failure
 	}
 	return ""
+}
+
+func (x *EndpointState) GetMisplaced() bool {
+	if x != nil {
+		return x.Misplaced
+	}
+	return false
+}
+
+func (x *EndpointState) GetAfterVersion() uint64 {
+	if x != nil && x.AfterVersion != nil {
+		return *x.AfterVersion
+	}
+	return 0
 }
 
 // svc/<service>/lastresort. Best-effort.
@@ -2179,10 +2196,14 @@ func (x *QuarantinedVariant) GetReason() string {
 
 // svc/<service>/policy
 type Policy struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Policy        *v1.ServicePolicy      `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Policy *v1.ServicePolicy      `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	// The latest change of residency or cross_boundary: snapshots with a higher version have it.
+	RuleAfterVersion uint64 `protobuf:"varint,2,opt,name=rule_after_version,json=ruleAfterVersion,proto3" json:"rule_after_version,omitempty"`
+	RuleMs           int64  `protobuf:"varint,3,opt,name=rule_ms,json=ruleMs,proto3" json:"rule_ms,omitempty"`                // its time, by the store's clock
+	ExceptionMs      int64  `protobuf:"varint,4,opt,name=exception_ms,json=exceptionMs,proto3" json:"exception_ms,omitempty"` // when cross_boundary last changed
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Policy) Reset() {
@@ -2220,6 +2241,27 @@ func (x *Policy) GetPolicy() *v1.ServicePolicy {
 		return x.Policy
 	}
 	return nil
+}
+
+func (x *Policy) GetRuleAfterVersion() uint64 {
+	if x != nil {
+		return x.RuleAfterVersion
+	}
+	return 0
+}
+
+func (x *Policy) GetRuleMs() int64 {
+	if x != nil {
+		return x.RuleMs
+	}
+	return 0
+}
+
+func (x *Policy) GetExceptionMs() int64 {
+	if x != nil {
+		return x.ExceptionMs
+	}
+	return 0
 }
 
 // svc/<service>/plan: what the strategy compiled last and the host accepted.
@@ -2640,7 +2682,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
-	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xe9\x03\n" +
+	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xc3\x04\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -2659,10 +2701,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\astopped\x18\v \x01(\bR\astopped\x12\x1d\n" +
 	"\n" +
 	"release_id\x18\f \x01(\tR\treleaseId\x12\x18\n" +
-	"\afailure\x18\r \x01(\tR\afailure\x1a9\n" +
+	"\afailure\x18\r \x01(\tR\afailure\x12\x1c\n" +
+	"\tmisplaced\x18\x0e \x01(\bR\tmisplaced\x12(\n" +
+	"\rafter_version\x18\x0f \x01(\x04H\x00R\fafterVersion\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdf\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
+	"\x0e_after_version\"\xdf\x01\n" +
 	"\x0fLastResortState\x120\n" +
 	"\x06silent\x18\x01 \x03(\v2\x18.state.v1.SilentEndpointR\x06silent\x12\x17\n" +
 	"\aused_ms\x18\x02 \x01(\x03R\x06usedMs\x12D\n" +
@@ -2827,9 +2872,12 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\x19\n" +
 	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"8\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa2\x01\n" +
 	"\x06Policy\x12.\n" +
-	"\x06policy\x18\x01 \x01(\v2\x16.dona.v1.ServicePolicyR\x06policy\"^\n" +
+	"\x06policy\x18\x01 \x01(\v2\x16.dona.v1.ServicePolicyR\x06policy\x12,\n" +
+	"\x12rule_after_version\x18\x02 \x01(\x04R\x10ruleAfterVersion\x12\x17\n" +
+	"\arule_ms\x18\x03 \x01(\x03R\x06ruleMs\x12!\n" +
+	"\fexception_ms\x18\x04 \x01(\x03R\vexceptionMs\"^\n" +
 	"\tPlanState\x12!\n" +
 	"\x04plan\x18\x01 \x01(\v2\r.dona.v1.PlanR\x04plan\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12\x1a\n" +
@@ -3002,6 +3050,7 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_delivery_proto_init()
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
+	file_state_v1_service_proto_msgTypes[6].OneofWrappers = []any{}
 	file_state_v1_service_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
