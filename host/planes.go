@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/wiring/loop"
@@ -124,6 +125,7 @@ func (h *Host) wire() error {
 		Checks:   checks.Broker, Strategy: p.strategies.ValidateForService, Probe: probes.Validate, Wall: time.Now, Stopping: h.stopping,
 		Redact: h.plugins.RedactPolicy, RedactConfig: h.plugins.Redact, ConfiguredServer: h.plugins.ConfiguredServer,
 		Watchers: roster,
+		Presence: presence.New(st.Store, st.Audit, st.Cluster),
 		Alarms:   h.alarms.BySource,
 		Evaluations: &evaluation.Service{
 			Store: actions, Audit: st.Audit, Rollouts: rollouts, Plugins: h.plugins.Host, Endpoints: plane.Targets, ProbeTimeout: c.CheckTimeout,
@@ -144,6 +146,7 @@ func (h *Host) wire() error {
 
 	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
+	h.alarms.Poll("residency", control.Presence.Alarms)
 	h.alarms.Poll("plugins", h.plugins.Alarms)
 	h.alarms.Poll("audit", st.Audit.Damaged)
 	h.alarms.Poll(notify.IncidentSource, rollouts.Alarms)
@@ -173,9 +176,10 @@ func (h *Host) wire() error {
 		loop.New("reports", control.Reports.Run),
 		loop.New("callers", tracker.Run),
 		loop.New("watchers", roster.Run),
+		loop.New("presence", control.Presence.Run),
 		loop.New("xds audit", func(ctx context.Context) error { return control.AuditXDSCallers(ctx, h.log.Named("xds")) }),
 	}, auditJobs.Loops(), servicejobs.Loops(servicejobs.Options{
-		Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,
+		Store: st.Store, Plane: plane, Sessions: p.sessions, Revocations: h.identity.Revocations(), TrustDomain: c.TrustDomain, Alarms: &h.alarms, Logger: h.log,
 	}))
 	h.planes = p
 	return h.openAPI(control, checks.Broker, p.pool, tokens)

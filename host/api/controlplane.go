@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -16,6 +17,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/api/xds"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/internal/domain/reports"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -43,6 +46,8 @@ type ControlPlane struct {
 	Evaluations *evaluation.Service
 	// Watchers remembers the callers that stops and drains wait for. Optional.
 	Watchers *watchers.Roster
+	// Presence records where the callers are. Optional.
+	Presence *presence.Tracker
 
 	Store    store.Store
 	Audit    *audit.Log
@@ -86,12 +91,16 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 	}
 	defer leave()
 	client := reporter(ctx).Name(req.ClientId)
+	origin := originOf(ctx, req.CallerRegion)
 	sub, err := s.Feeds.Subscribe(req.Service, snapshot.Watcher{
 		Client: client, LastVersion: req.LastVersion, LastChecksum: req.LastChecksum, AcceptDelta: req.AcceptDelta,
+		View: service.CallerView(origin.Region, origin.IP),
 	})
 	if err != nil {
 		return err
 	}
+	caller := presence.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
+	depart := s.Presence.Join(caller, req.Service, req.LastVersion)
 	listener := listenerOf(ctx, req)
 	listed := &listedWatch{Sender: stream, join: func() func(bool) {
 		leave := s.Watchers.Join(req.Service, client, listener, req.LastVersion)
@@ -102,7 +111,9 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		listed.Sender = withoutPreview{stream}
 	}
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
-	listed.end(refusal.Is(err, refusal.Denied) || admission.EndedByClient(stream.Context()))
+	closedByClient := admission.EndedByClient(stream.Context())
+	listed.end(closedByClient || refusal.Is(err, refusal.Denied))
+	depart(closedByClient)
 	return err
 }
 
@@ -177,6 +188,11 @@ func (s *ControlPlane) ReportStats(ctx context.Context, batch *donav1.StatsBatch
 		if err := authz.FromContext(ctx).CheckName(identity.Service, fmt.Sprintf("calls[%d].caller_service", i), c.CallerService); err != nil {
 			return nil, err
 		}
+	}
+	if batch.CallerRegion != nil {
+		ctx = reports.WithOrigin(ctx, originOf(ctx, *batch.CallerRegion))
+	} else if origin, found := s.Presence.Find(by.Name(batch.ReporterId)); found {
+		ctx = reports.WithOrigin(ctx, origin)
 	}
 	ack, applied, err := s.Reports.Take(ctx, by, batch)
 	if err != nil {

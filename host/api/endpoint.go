@@ -70,10 +70,14 @@ func (s *ControlPlane) RegisterEndpoint(stream donav1.ControlPlane_RegisterEndpo
 // serveEndpoint takes heartbeats until the stream has to end, and says why.
 func (s *ControlPlane) serveEndpoint(stream donav1.ControlPlane_RegisterEndpointServer, first *donav1.EndpointHeartbeat, lease *session.Stream) (*donav1.RegisterAck, session.Reason, error) {
 	// Acceptance goes out at once; the reply only comes at the end.
-	if err := stream.SendHeader(metadata.Pairs(
+	header := metadata.Pairs(
 		"dona-lease-id", lease.LeaseID(),
 		"dona-heartbeat-ms", strconv.FormatInt(s.Sessions.Heartbeat().Milliseconds(), 10),
-	)); err != nil {
+	)
+	if reason := s.exclusion(stream.Context(), first); reason != "" {
+		header.Set("dona-warning", reason)
+	}
+	if err := stream.SendHeader(header); err != nil {
 		return nil, session.Broken, err
 	}
 	// Heartbeats are read beside the handler, so that the host can end the stream while

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -25,15 +26,19 @@ func (s *insightsServer) Explain(ctx context.Context, req *donav1.ExplainRequest
 	if err != nil {
 		return nil, err
 	}
-	current, err := s.c.GetStatus(ctx, &donav1.GetStatusRequest{Service: req.Service})
+	if err := cmp.Or(refusal.Check("service", limits.Service(req.Service)), refusal.Check("caller_region", limits.OptionalName(req.CallerRegion))); err != nil {
+		return nil, err
+	}
+	_, built, err := s.c.status(ctx, req.Service, nil)
 	if err != nil {
 		return nil, err
 	}
+	current := built.ForCaller(req.CallerRegion, netip.Addr{})
 	program, err := decide.Compile(current.Config, nil)
 	if err != nil {
 		return nil, err
 	}
-	reply := &donav1.ExplainReply{Version: current.Config.Version}
+	reply := &donav1.ExplainReply{Version: current.Config.Version, CallerRegion: req.CallerRegion, Boundary: current.Config.Boundaries.GetCaller()}
 	if req.Flag != "" {
 		return reply, explainFlag(reply, program, req.Flag, request)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/api/admission"
 	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -46,6 +47,8 @@ func (s *ControlPlane) WatchIngress(req *donav1.WatchIngressRequest, stream dona
 	if err := authz.FromContext(ctx).CheckName(identity.Service, "caller_service", caller); err != nil {
 		return err
 	}
+	proxy := presence.Client{Origin: originOf(ctx, req.CallerRegion), Kind: presence.Ingress, Service: caller}
+	defer s.Presence.Join(proxy, "", 0)(true)
 	feed := s.ingress.join(s.Store, s.Plane)
 	defer func() {
 		if errors.Is(context.Cause(ctx), admission.ErrStoreDown) {

@@ -161,6 +161,13 @@ func storeScan() Rule {
 	return r
 }
 
+// allServices is for a call that reads records of every service.
+func allServices(also ...Role) Rule {
+	r := admin(also...)
+	r.Rate, r.Burst, r.Cap = 10, 100, time.Minute
+	return r
+}
+
 // Policy maps each full gRPC method name to its rule. A method without a rule is denied.
 // A test compares this table with the registered services.
 var Policy = map[string]Rule{
@@ -264,6 +271,12 @@ var Policy = map[string]Rule{
 	donav1.Evaluations_GetRolloutRecords_FullMethodName: admin(Viewer, Deployer),
 
 	donav1.Previews_CreatePreview_FullMethodName: admin(Deployer),
+
+	donav1.Regions_SetRegion_FullMethodName:           allServices(),
+	donav1.Regions_DeleteRegion_FullMethodName:        allServices(),
+	donav1.Regions_ListRegions_FullMethodName:         admin(Viewer),
+	donav1.Regions_GetAttestationIndex_FullMethodName: allServices(Viewer),
+	donav1.Regions_ListRecentFlows_FullMethodName:     allServices(Viewer),
 
 	donav1.Declarative_Apply_FullMethodName:  serviceFiles(Deployer),
 	donav1.Declarative_Diff_FullMethodName:   serviceFiles(Viewer, Deployer),

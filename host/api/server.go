@@ -126,6 +126,7 @@ func NewEdge(o Options) (*Edge, error) {
 	donav1.RegisterEndpointSyncServer(both, &syncServer{c: o.ControlPlane})
 	donav1.RegisterVariantsServer(both, &variantsServer{c: o.ControlPlane})
 	donav1.RegisterPreviewsServer(both, &previewsServer{c: o.ControlPlane})
+	donav1.RegisterRegionsServer(both, &regionsServer{c: o.ControlPlane})
 	registerXDS(server, o.ControlPlane)
 	donav1.RegisterHostAdminServer(both, o.HostAdmin)
 	donav1.RegisterClusterPluginsServer(both, newClusterPluginServer(o.HostAdmin))

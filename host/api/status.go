@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -81,6 +82,11 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 			return err
 		}
 		reply.Config, reply.Warnings = withoutCookieKey(built.Config), append(built.Warnings(reply.Stats), checkWarnings...)
+		callerWarnings, err := presence.Warnings(tx, name)
+		if err != nil {
+			return err
+		}
+		reply.Warnings = append(reply.Warnings, callerWarnings...)
 		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
 			return err
 		}
@@ -213,6 +219,7 @@ func withoutCookieKey(config *donav1.ConfigSnapshot) *donav1.ConfigSnapshot {
 		return true
 	})
 	out.CookieKey = nil
+	out.Boundaries = nil // dona region list shows them
 	out.Preview = nil    // the status has the rollout itself
 	out.RouteWatch = nil // and its warnings
 	return out

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -22,6 +23,8 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/admission"
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/api/xds"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/internal/domain/reports"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -102,9 +105,13 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 		return err
 	}
 	caller, region := first.Node.Cluster, first.Node.Locality.GetRegion()
+	origin := originOf(ctx, region)
+	client := presence.Client{Origin: origin, Kind: presence.XDS, Name: first.Node.Id, Service: xdsService(ctx, first.Node)}
 	return s.xds.Serve(ctx, xds.Client{
-		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx),
+		Stream: stream, Feeds: s.Feeds, Watchers: s.Watchers, Actor: actor(ctx), View: service.CallerView(origin.Region, origin.IP),
 		Authorize: func(ctx context.Context, name string, watch func(context.Context) error, deny func()) error {
+			// Its calls are a gap anyway, so a broken stream adds none.
+			defer s.Presence.Join(client, name, 0)(true)
 			return s.whileShared(ctx, &donav1.WatchConfigRequest{Service: name, CallerService: caller, CallerRegion: region}, watch, deny)
 		},
 		Record: func(ctx context.Context, c xds.Caller) {
@@ -114,6 +121,15 @@ func (s *ControlPlane) serveADS(ctx context.Context, stream grpc.ServerStream) e
 		Revoked: func() bool { return errors.Is(context.Cause(ctx), admission.ErrRevoked) },
 		Closed:  func() bool { return admission.EndedByClient(ctx) },
 	}, first)
+}
+
+// xdsService returns the service of an xDS client, or "" if its node has no valid name.
+func xdsService(ctx context.Context, node *corev3.Node) string {
+	name := cmp.Or(reporter(ctx).Service, node.Cluster)
+	if limits.Service(name) != nil {
+		return ""
+	}
+	return name
 }
 
 // whileShared runs watch whenever the service is shared with the caller, and deny whenever
@@ -157,6 +173,7 @@ func (s *ControlPlane) serveLRS(ctx context.Context, stream grpc.ServerStream) e
 	if err := checkNode(ctx, req.Node); err != nil {
 		return err
 	}
+	ctx = reports.WithOrigin(ctx, originOf(ctx, req.Node.Locality.GetRegion()))
 	zone := req.Node.Locality.GetZone()
 	if limits.OptionalName(zone) != nil { // xDS allows any string, but no endpoint can be in such a zone
 		zone = ""

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dodona-project/dodona/internal/residency"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -37,6 +38,26 @@ func (c *Counts) Exposure(flag, variant, reason string, version, n uint64) {
 
 // XDSCaller notes an actor that uses xDS and therefore reports no decisions.
 func (c *Counts) XDSCaller(actor string) { c.add("xds.callers "+actor, 0, 1) }
+
+// Flow counts calls by their regions.
+func (c *Counts) Flow(f residency.Flow) {
+	values := f.Values()
+	if succeeded := f.Count - f.Failed; succeeded > 0 {
+		c.addJoined(0, succeeded, residency.KindFlow, append(values, flowSucceeded)...)
+	}
+	if f.Failed > 0 {
+		c.addJoined(0, f.Failed, residency.KindFlow, append(values, flowFailed)...)
+	}
+}
+
+// The last dimension of a flow's rows.
+const flowSucceeded, flowFailed = "ok", "failed"
+
+// ResidencyGap adds a gap in the flows. Its duration takes the place of the version, of which a
+// row keeps the highest.
+func (c *Counts) ResidencyGap(g residency.Gap) {
+	c.addJoined(g.LongestMS, g.Count, residency.KindGap, g.Values()...)
+}
 
 // Gap counts n reports that were lost, entirely or in part.
 func (c *Counts) Gap(reason string, n uint64) { c.add(gapPrefix+reason, 0, n) }
@@ -80,7 +101,9 @@ func (c *Counts) sorted() []*statev1.PendingCount {
 }
 
 // dimensions is how many values follow each kind in a row's key.
-var dimensions = map[string]int{"call.decision": 4, "flag.exposure": 3, "stats.gap": 1, "xds.callers": 1}
+var dimensions = map[string]int{
+	"call.decision": 4, "flag.exposure": 3, "stats.gap": 1, "xds.callers": 1, residency.KindFlow: 8, residency.KindGap: 3,
+}
 
 func invalidRow(row *statev1.PendingCount) bool {
 	kind, rest, _ := strings.Cut(row.GetKey(), " ")
@@ -97,6 +120,8 @@ const (
 func (c *Counts) entries() (entries []Entry) {
 	var exposures [][]string
 	var callers []string
+	var flows []residency.Flow
+	var gaps []residency.Gap
 	for _, row := range c.sorted() {
 		f := strings.Split(row.Key, " ")
 		version, count := strconv.FormatUint(row.ConfigVersion, 10), strconv.FormatUint(row.Count, 10)
@@ -109,6 +134,10 @@ func (c *Counts) entries() (entries []Entry) {
 			entries = append(entries, Entry{Kind: f[0], Detail: map[string]string{"reason": f[1], "missing": count}})
 		case "xds.callers":
 			callers = append(callers, f[1])
+		case residency.KindFlow:
+			flows = appendFlow(flows, f[1:], row.Count)
+		case residency.KindGap:
+			gaps = append(gaps, residency.GapOf(f[1:], row.Count, row.ConfigVersion))
 		default:
 			exposures = append(exposures, []string{f[1], f[2], f[3], version, count})
 		}
@@ -127,5 +156,25 @@ func (c *Counts) entries() (entries []Entry) {
 	for actors := range slices.Chunk(callers, callersPerEntry) {
 		entries = append(entries, Entry{Kind: "xds.callers", Detail: map[string]string{"callers": Value(actors), "note": "no per-decision records"}})
 	}
+	for rows := range slices.Chunk(flows, residency.RowsPerEntry) {
+		entries = append(entries, Entry{Kind: residency.KindFlow, Detail: residency.FlowDetail(rows)})
+	}
+	for rows := range slices.Chunk(gaps, residency.RowsPerEntry) {
+		entries = append(entries, Entry{Kind: residency.KindGap, Detail: residency.GapDetail(rows)})
+	}
 	return entries
+}
+
+// appendFlow merges a route's failed and successful calls, whose rows are adjacent.
+func appendFlow(flows []residency.Flow, values []string, count uint64) []residency.Flow {
+	route := residency.RouteOf(values)
+	if len(flows) == 0 || flows[len(flows)-1].Route != route {
+		flows = append(flows, residency.Flow{Route: route})
+	}
+	flow := &flows[len(flows)-1]
+	flow.Count += min(count, ^flow.Count)
+	if values[len(values)-1] == flowFailed {
+		flow.Failed = count
+	}
+	return flows
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
@@ -76,6 +77,9 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 	if err := r.pool(ctx, st); err != nil {
 		return r, fmt.Errorf("egress plane: %w", err)
 	}
+	if err := r.regions(ctx, st); err != nil {
+		return r, fmt.Errorf("regions: %w", err)
+	}
 	var pins []*donav1.PluginPin
 	var problems []string
 	if err := st.View(ctx, func(tx store.ReadTx) (err error) { pins, problems, err = pluginpins.Load(tx); return err }); err != nil {
@@ -95,6 +99,23 @@ func Run(ctx context.Context, st store.Store, trustDomain string) (Report, error
 		}
 	}
 	return r, nil
+}
+
+// regions checks the one record that has them all.
+func (r *Report) regions(ctx context.Context, st store.Store) error {
+	var table *regions.Table
+	err := st.View(ctx, func(tx store.ReadTx) (err error) {
+		table, err = regions.Load(tx)
+		return err
+	})
+	if errors.Is(err, store.ErrDamaged) {
+		r.problem("%v", err)
+		return nil
+	}
+	if table != nil {
+		r.Records++
+	}
+	return err
 }
 
 // pool checks the records of the egress plane.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/snapshot"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -36,6 +37,11 @@ type Snapshot struct {
 	// endpoints are left. It lists them as eligible, for clients that ignore LastResort.
 	// Status shows their real state.
 	watched *Snapshot
+
+	head    uint64               // the version of the service's head, which the journal refers to
+	regions *regions.Table       // nil if none was ever defined
+	views   map[string]*Snapshot // by boundary; nil if the service is exempt
+	closed  bool                 // a view whose boundary has no region that the policy allows
 }
 
 // Build makes the snapshot of a service from what the store holds at one
@@ -58,10 +64,14 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if previous != nil && previous.Config.Version == head.Version {
 		return previous, nil
 	}
-	if previous == nil {
+	table, err := regions.Load(tx)
+	if err != nil {
+		return nil, err
+	}
+	if previous == nil || previous.regions.Version() != table.Version() { // its endpoints are placed again
 		previous = &Snapshot{}
 	}
-	next := &Snapshot{Config: &donav1.ConfigSnapshot{
+	next := &Snapshot{regions: table, Config: &donav1.ConfigSnapshot{
 		Service: service, Version: head.Version, Form: donav1.ConfigSnapshot_FORM_FULL,
 	}}
 	// What is most comes last: on a shared store each round trip reads, and decodes,
@@ -71,7 +81,7 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	}
 	var changes changeSet
 	if previous.large && len(previous.damage) == 0 {
-		if changes, err = changesSince(tx, service, previous.Config.Version, head.Version); err != nil {
+		if changes, err = changesSince(tx, service, previous.head, next.head); err != nil {
 			return nil, err
 		}
 	}
@@ -83,19 +93,42 @@ func (p *Plane) Build(tx store.ReadTx, service string, previous *Snapshot) (*Sna
 	if err := next.readEndpoints(tx, service, previous, changes); err != nil {
 		return nil, err
 	}
-	if err := p.addLastResort(tx, next); err != nil {
+	if err := p.addViews(tx, next); err != nil { // before finish changes the weights
 		return nil, err
 	}
-	next.seal()
-	if next.watched != nil {
-		next.watched.Config.CookieKey = next.Config.CookieKey
-		next.watched.Config.UpstreamTimeoutMs = next.Config.UpstreamTimeoutMs
-		next.watched.Config.Rehearsal = next.Config.Rehearsal
-		next.watched.Config.Preview = next.Config.Preview
-		next.watched.Config.RouteWatch = next.Config.RouteWatch
-		next.watched.seal()
+	if err := p.finish(tx, next); err != nil {
+		return nil, err
 	}
 	return next, nil
+}
+
+// finish adds the last resort and the checksum.
+func (p *Plane) finish(tx store.ReadTx, s *Snapshot) error {
+	if err := p.addLastResort(tx, s); err != nil {
+		return err
+	}
+	s.seal()
+	if s.watched != nil {
+		s.watched.seal()
+	}
+	return nil
+}
+
+// withEndpoints returns an unsealed copy of a snapshot that lists other endpoints. Its weights and
+// quarantines may be changed.
+func (s *Snapshot) withEndpoints(endpoints []*item[*donav1.Endpoint]) *Snapshot {
+	next, c := *s, s.Config
+	next.endpoints = endpoints
+	next.Config = &donav1.ConfigSnapshot{
+		Service: c.Service, Version: c.Version, Form: c.Form, Endpoints: messages(endpoints), Flags: c.Flags,
+		Residency: c.Residency, Plan: c.Plan, QuarantinedVariants: slices.Clone(c.QuarantinedVariants),
+		CookieKey: c.CookieKey, UpstreamTimeoutMs: c.UpstreamTimeoutMs, Rehearsal: c.Rehearsal, Preview: c.Preview,
+		RouteWatch: c.RouteWatch, Boundaries: c.Boundaries,
+	}
+	for _, w := range c.Weights {
+		next.Config.Weights = append(next.Config.Weights, proto.CloneOf(w))
+	}
+	return &next
 }
 
 // prefetchBuild requests in one round trip what a rebuild will probably read.
@@ -103,7 +136,7 @@ func prefetchBuild(tx store.ReadTx, service string, previous *Snapshot) (err err
 	if previous == nil {
 		return nil
 	}
-	keys := []string{headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service)}
+	keys := []string{regions.Key, headKey(service), urgentKey(service), removedKey(service), weightsKey(service), policyKey(service), planKey(service), quarantineKey(service), lastresort.Key(service), templateKey(service), variantsKey(service)}
 	if previous.large {
 		keys = append(keys, journalKey(service))
 	} else {
@@ -125,6 +158,7 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		err := parse(key, rec.Value, &state)
 		into.message, into.ejected, into.cause = state.Endpoint, state.Out, lastResortCause(&state)
 		into.starting = starting(&state)
+		into.misplaced = err == nil && s.regions.Excludes(state.Endpoint)
 		return true, err
 	}
 	key := func(id string) string { return endpointKey(service, id) }
@@ -135,7 +169,8 @@ func (s *Snapshot) readEndpoints(tx store.ReadTx, service string, previous *Snap
 		return fmt.Errorf("service: endpoints of %s: %w", service, err)
 	}
 	s.endpoints = s.stored
-	if unlisted := func(e *item[*donav1.Endpoint]) bool { return e.ejected || e.starting }; slices.ContainsFunc(s.stored, unlisted) {
+	unlisted := func(e *item[*donav1.Endpoint]) bool { return e.ejected || e.starting || e.misplaced }
+	if slices.ContainsFunc(s.stored, unlisted) {
 		s.endpoints = slices.DeleteFunc(slices.Clone(s.stored), unlisted)
 	}
 	s.Config.Endpoints = messages(s.endpoints)
@@ -168,9 +203,11 @@ func (p *Plane) readRest(tx store.ReadTx, service string, s *Snapshot) error {
 		return err // one round trip; what follows finds them read
 	}
 	var head statev1.ServiceHead
-	if _, err := loadDerived(tx, headKey(service), &head); err != nil {
+	version, err := loadDerived(tx, headKey(service), &head)
+	if err != nil {
 		return err
 	}
+	s.head = version
 	config.CookieKey, s.large = head.CookieKey, isLarge(int(head.Endpoints), int(head.EncodedBytes))
 	weights, history, err := p.routedWeights(tx, service)
 	if err != nil {
@@ -249,7 +286,7 @@ func (p *Plane) Source() snapshot.Source { return source{p} }
 
 type source struct{ plane *Plane }
 
-// Prefix is the head alone: every change of the snapshot writes it.
+// Prefix is the head alone: every change of the snapshot writes it, or the regions.
 func (s source) Prefix(service string) string { return headKey(service) }
 
 func (s source) Peek(tx store.ReadTx, service string) (snapshot.Head, error) {
@@ -265,21 +302,42 @@ func (s source) Build(tx store.ReadTx, service string, previous *snapshot.Built)
 	if err != nil {
 		return nil, err
 	}
-	next = cmp.Or(next.watched, next)
-	config := next.Config
+	built := next.built()
+	if len(next.views) > 0 {
+		built.Views = make(map[string]*snapshot.Built, len(next.views))
+		for boundary, view := range next.views {
+			built.Views[boundary] = view.built()
+		}
+	}
+	return built, nil
+}
+
+// built returns what watchers get.
+func (s *Snapshot) built() *snapshot.Built {
+	s = cmp.Or(s.watched, s)
+	config := s.Config
 	return &snapshot.Built{
-		Version: config.Version, Checksum: config.Checksum, Full: config, Carry: next, Weight: next.weight(), Damage: next.damage,
+		Version: config.Version, Checksum: config.Checksum, Full: config, Carry: s, Weight: s.weight(), Damage: s.damage,
 		Unchanged: &donav1.ConfigSnapshot{
-			Service: service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
+			Service: config.Service, Version: config.Version, Checksum: config.Checksum, Form: donav1.ConfigSnapshot_FORM_UNCHANGED,
 			// The checksum does not show whether the client has these.
 			LastResort: config.LastResort, CookieKey: config.CookieKey, UpstreamTimeoutMs: config.UpstreamTimeoutMs, Rehearsal: config.Rehearsal,
 			Preview: config.Preview, RouteWatch: config.RouteWatch,
 		},
-	}, nil
+	}
 }
 
+// SharedKey names the regions, which every snapshot depends on.
+func (s source) SharedKey() string { return regions.Key }
+
+func (s source) Renew(ctx context.Context, service string) error { return s.plane.Renew(ctx, service) }
+
 func (s source) Delta(base, next *snapshot.Built) (proto.Message, error) {
-	return Delta(base.Carry.(*Snapshot), next.Carry.(*Snapshot)), nil
+	from, to := base.Carry.(*Snapshot), next.Carry.(*Snapshot)
+	if !proto.Equal(from.Config.Boundaries, to.Config.Boundaries) { // only full frames have them
+		return nil, nil
+	}
+	return Delta(from, to), nil
 }
 
 // Renew makes a new version of a service's snapshot, changed or not. A service

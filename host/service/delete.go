@@ -53,7 +53,9 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 		return err
 	}
 	ingress, err := tx.Scan(ingressIndex(service), 0, 0, 1)
-	if err == nil && (policy.Residency != nil || policy.AuditPerBatch || shared != nil || len(ingress) > 0) {
+	adminPolicy := policy.Residency != nil || policy.AuditPerBatch || policy.CrossBoundary
+	adminRules := shared != nil || len(ingress) > 0
+	if err == nil && (adminPolicy || adminRules) {
 		return refusal.New(refusal.Denied, "service %s has residency, audit, ingress or sharing rules; deleting it requires the admin role", service)
 	}
 	return err
@@ -79,6 +81,9 @@ func (p *Plane) Delete(tx store.Tx, service string) error {
 		if _, err := purge.Index(tx, index, prefix, 0); err != nil {
 			return err
 		}
+	}
+	if err := p.endException(tx, service); err != nil {
+		return err
 	}
 	if err := deleteSettings(tx, service); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -26,15 +27,39 @@ var _ session.Plane = (*Plane)(nil)
 // after a restart of the host or a lost connection, writes nothing but its
 // generation, so nothing is pushed and no entry is made.
 func (p *Plane) Registered(tx store.Tx, lease, previous *statev1.Lease, payload proto.Message) error {
-	return p.putEndpoint(tx, lease, previous, payload.(*donav1.EndpointHeartbeat), "", false)
+	beat := payload.(*donav1.EndpointHeartbeat)
+	if err := prefetchEndpoint(tx, lease, beat); err != nil {
+		return err
+	}
+	after, err := snapshotVersion(tx, lease.Scope)
+	if err != nil {
+		return err
+	}
+	return p.putEndpoint(tx, lease, previous, beat, origin{after: after})
 }
 
-// putEndpoint writes an endpoint for its lease or, if source is set, for a controller.
+// origin is what a heartbeat does not say about a registration.
+type origin struct {
+	source  string // the controller; empty for a lease
+	stopped bool
+	after   uint64 // the snapshot's version before this transaction
+}
+
+// prefetchEndpoint reads in one round trip what putEndpoint requires.
+func prefetchEndpoint(tx store.Tx, lease *statev1.Lease, beat *donav1.EndpointHeartbeat) error {
+	service := lease.Scope
+	_, err := tx.GetMany(endpointKey(service, lease.Id), headKey(service), regions.Key, weightsKey(service), policyKey(service),
+		lastresort.Key(service), templateKey(service), addressKey(beat.Address))
+	return err
+}
+
+// putEndpoint writes an endpoint for its lease or for a controller.
 // It returns AlreadyExists and writes nothing if the ID has another owner.
-func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, source string, stopped bool) error {
-	key := endpointKey(lease.Scope, lease.Id)
-	if _, err := tx.GetMany(key, weightsKey(lease.Scope), policyKey(lease.Scope), lastresort.Key(lease.Scope), templateKey(lease.Scope), addressKey(beat.Address)); err != nil {
-		return err // prefetch, for one round trip
+func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *donav1.EndpointHeartbeat, from origin) error {
+	key, source := endpointKey(lease.Scope, lease.Id), from.source
+	table, err := loadRegions(tx)
+	if err != nil {
+		return err
 	}
 	var old statev1.EndpointState
 	version, damaged, err := loadOld(tx, key, &old)
@@ -72,7 +97,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		Failed:       beat.Failed,
 		InstanceId:   beat.InstanceId,
 		Source:       source,
-		Stopped:      stopped,
+		Stopped:      from.stopped,
 		ReleaseId:    beat.ReleaseId,
 		Failure:      beat.Failure,
 	}
@@ -83,6 +108,14 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		next.Endpoint.LbWeight = old.Endpoint.LbWeight
 		next.Out = old.Out
 	}
+	var was *statev1.EndpointState
+	if version != 0 && !damaged {
+		was = &old
+		was.AfterVersion = new(registeredAfter(was, version, from.after))
+	}
+	if err := place(tx, table, lease.Scope, was, next, from.after); err != nil {
+		return err
+	}
 	next.Endpoint.LbWeight, _, err = p.weigh(tx, lease, next)
 	if err != nil {
 		return err
@@ -90,11 +123,10 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	if err := store.Save(tx, key, next); err != nil {
 		return err
 	}
-	var was *statev1.EndpointState
-	if version != 0 && !damaged {
-		was = &old
-	} else if err := tx.IndexPut(endpointIndex(lease.Scope), lease.Id, 0); err != nil {
-		return err
+	if was == nil {
+		if err := tx.IndexPut(endpointIndex(lease.Scope), lease.Id, 0); err != nil {
+			return err
+		}
 	}
 	if err := p.noteRegistration(tx, lease.Scope, previous, was, next); err != nil {
 		return err
@@ -124,9 +156,12 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	} else if source != "" {
 		reason = "synced by controller " + source
 	}
-	return p.audit.Append(tx, lease.Scope, audit.Entry{Kind: "endpoint.register", Actor: p.host, Detail: map[string]string{
-		"endpoint_id": lease.Id, "variant": beat.Variant, "region": beat.Region, "reason": reason,
-	}})
+	detail := map[string]string{"endpoint_id": lease.Id, "variant": beat.Variant, "region": beat.Region, "reason": reason}
+	if table.Defined() {
+		detail["address"], detail["identity"] = beat.Address, lease.Identity
+		detail["region_source"] = string(table.Endpoint(beat.Region, beat.Address).Source)
+	}
+	return p.audit.Append(tx, lease.Scope, audit.Entry{Kind: "endpoint.register", Actor: p.host, Detail: detail})
 }
 
 // Ended removes the endpoint of a lease that ended.
@@ -160,6 +195,9 @@ func (p *Plane) Ended(tx store.Tx, lease *statev1.Lease, reason session.Reason) 
 			return err
 		}
 		if err := retireEndpoint(tx, lease, &old, reason); err != nil {
+			return err
+		}
+		if err := unplace(tx, lease.Scope, &old, version); err != nil {
 			return err
 		}
 	}
@@ -212,12 +250,17 @@ func endpointChange(from, to *statev1.EndpointState) change {
 // unseen reports whether no snapshot shows a difference between two states of an
 // endpoint.
 func unseen(a, b *statev1.EndpointState) bool {
-	return a.Out == b.Out && starting(a) == starting(b) && lastResortCause(a) == lastResortCause(b) && (a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint))
+	sameListing := a.Out == b.Out && a.Misplaced == b.Misplaced && starting(a) == starting(b)
+	sameEntry := a.Out || a.Draining == b.Draining && proto.Equal(a.Endpoint, b.Endpoint)
+	return sameListing && sameEntry && lastResortCause(a) == lastResortCause(b)
 }
 
 // live reports whether an endpoint may be picked: it is there, does not drain, and
-// its checks do not keep it out.
-func live(e *statev1.EndpointState) bool { return e != nil && !e.Draining && !e.Out }
+// neither its checks nor its address keep it out.
+func live(e *statev1.EndpointState) bool {
+	excluded := e.GetOut() || e.GetMisplaced()
+	return e != nil && !e.Draining && !excluded
+}
 
 // weigh computes an endpoint's lb_weight from its lease and what was reported of
 // its calls, and keeps the published one unless it moved enough. settled means that

@@ -142,7 +142,8 @@ func permitted(c *donav1.ConfigSnapshot, e *donav1.Endpoint) bool {
 
 func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []*donav1.LastResortEndpoint) {
 	add := func(e *donav1.Endpoint, cause donav1.LastResortEndpoint_Cause, since int64) {
-		if e.GetId() != "" && permitted(s.Config, e) {
+		usable := e.GetId() != "" && !s.closed
+		if usable && permitted(s.Config, e) && !s.regions.Excludes(e) {
 			e = proto.CloneOf(e)
 			e.LbWeight = lastResortWeight
 			all = append(all, &donav1.LastResortEndpoint{Endpoint: e, Cause: cause, SilentUnixMs: since})
@@ -221,24 +222,16 @@ func (s *Snapshot) fallBack(r *donav1.LastResort) string {
 
 // withListed returns an unsealed copy of a snapshot in which the given endpoints are eligible.
 func (s *Snapshot) withListed(extra []*donav1.LastResortEndpoint) *Snapshot {
-	next, c := *s, s.Config
-	next.endpoints = slices.Clone(s.endpoints)
+	endpoints := slices.Clone(s.endpoints)
 	for _, e := range extra {
 		listed := &item[*donav1.Endpoint]{id: e.Endpoint.Id, message: e.Endpoint, hash: digest.EndpointItem(e.Endpoint)}
-		if at, found := findEndpoint(next.endpoints, listed.id); found {
-			next.endpoints[at] = listed
+		if at, found := findEndpoint(endpoints, listed.id); found {
+			endpoints[at] = listed
 		} else {
-			next.endpoints = slices.Insert(next.endpoints, at, listed)
+			endpoints = slices.Insert(endpoints, at, listed)
 		}
 	}
-	next.Config = &donav1.ConfigSnapshot{
-		Service: c.Service, Version: c.Version, Form: c.Form, Endpoints: messages(next.endpoints), Flags: c.Flags,
-		Residency: c.Residency, Plan: c.Plan, QuarantinedVariants: c.QuarantinedVariants,
-	}
-	for _, w := range c.Weights {
-		next.Config.Weights = append(next.Config.Weights, proto.CloneOf(w))
-	}
-	return &next
+	return s.withEndpoints(endpoints)
 }
 
 // moveWeights gives all traffic to a standby variant or one of others, unless the split

@@ -9,7 +9,7 @@
 //
 //   - A snapshot's version is the revision of the service's head record. Every transaction
 //     that affects the snapshot writes the head. One that changes nothing does not, so nothing
-//     is pushed.
+//     is pushed. A later change of the regions is the version of every snapshot.
 //   - A control action and its audit entry are one transaction.
 //   - Limits on endpoints, flags and encoded size are enforced on write, never on send.
 package service
@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/snapshot"
@@ -184,11 +185,15 @@ func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) e
 
 // Head reads what a feed needs to know without building.
 func (p *Plane) Head(tx store.ReadTx, service string) (snapshot.Head, error) {
-	records, err := tx.GetMany(headKey(service), urgentKey(service), removedKey(service))
+	records, err := tx.GetMany(headKey(service), urgentKey(service), removedKey(service), regions.Key)
 	if err != nil {
 		return snapshot.Head{}, err
 	}
-	return snapshot.Head{Version: records[0].Version, Urgent: records[1].Version, Removed: records[2].Version}, nil
+	head := snapshot.Head{Version: records[0].Version, Urgent: records[1].Version, Removed: records[2].Version}
+	if changed := records[3].Version; head.Version != 0 {
+		head.Version, head.Urgent = max(head.Version, changed), max(head.Urgent, changed)
+	}
+	return head, nil
 }
 
 // Exists reports whether the service has ever been named by a flag, a policy or
@@ -366,6 +371,11 @@ func (p *Plane) LegalIn(tx store.ReadTx, service, variant, region string) (endpo
 
 // Policy reads the service's policy; an empty one when none is set.
 func (p *Plane) Policy(tx store.ReadTx, service string) (*donav1.ServicePolicy, error) {
+	record, err := policyRecord(tx, service)
+	return record.GetPolicy(), err
+}
+
+func policyRecord(tx store.ReadTx, service string) (*statev1.Policy, error) {
 	var rec statev1.Policy
 	if _, err := load(tx, policyKey(service), &rec); err != nil {
 		return nil, err
@@ -373,5 +383,5 @@ func (p *Plane) Policy(tx store.ReadTx, service string) (*donav1.ServicePolicy, 
 	if rec.Policy == nil {
 		rec.Policy = &donav1.ServicePolicy{}
 	}
-	return rec.Policy, nil
+	return &rec, nil
 }

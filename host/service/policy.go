@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/planner"
@@ -42,10 +41,11 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		return err
 	}
 	return p.store.Update(ctx, store.Hard, func(tx store.Tx) error {
-		old, err := p.Policy(tx, req.Service)
+		record, err := policyRecord(tx, req.Service)
 		if err != nil {
 			return err
 		}
+		old := record.Policy
 		next := proto.Clone(old).(*donav1.ServicePolicy)
 		merge(next, req)
 		if next.Probe == "" && next.ProbeConfig != nil {
@@ -60,7 +60,14 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		} else if auto && old.HoldNewVariants && !next.HoldNewVariants {
 			return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: "is required by automatic rollouts: turn off rollout.auto first"}
 		}
-		if err := store.Save(tx, policyKey(req.Service), &statev1.Policy{Policy: next}); err != nil {
+		newRule := slices.Contains(changed, "residency") || slices.Contains(changed, "cross_boundary")
+		if newRule {
+			if err := p.noteRule(tx, actor, req.Service, record, next.CrossBoundary); err != nil {
+				return err
+			}
+		}
+		record.Policy = next
+		if err := store.Save(tx, policyKey(req.Service), record); err != nil {
 			return err
 		}
 		if err := p.listProbed(tx, req.Service, next.Probe != ""); err != nil {
@@ -68,7 +75,7 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		}
 		if err := p.touch(tx, req.Service, change{
 			configured: true,
-			urgent:     slices.Contains(changed, "residency"),
+			urgent:     newRule,
 			bytes:      itemBytes(next.GetResidency()) - itemBytes(old.GetResidency()),
 		}); err != nil {
 			return err
@@ -97,6 +104,9 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		}
 		if next.LastResortDisabled {
 			detail["last_resort"] = "false"
+		}
+		if next.CrossBoundary {
+			detail["cross_boundary"] = "true"
 		}
 		if next.HoldNewVariants {
 			detail["hold_new_variants"] = "true"
@@ -231,6 +241,9 @@ func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
 	if req.LastResort != nil {
 		policy.LastResortDisabled = !*req.LastResort
 	}
+	if req.CrossBoundary != nil {
+		policy.CrossBoundary = *req.CrossBoundary
+	}
 	if req.HoldNewVariants != nil {
 		policy.HoldNewVariants = *req.HoldNewVariants
 	}
@@ -263,6 +276,9 @@ func merge(policy *donav1.ServicePolicy, req *donav1.SetServicePolicyRequest) {
 func changedParts(old, next *donav1.ServicePolicy) (parts []string) {
 	if !proto.Equal(old.Residency, next.Residency) {
 		parts = append(parts, "residency")
+	}
+	if old.CrossBoundary != next.CrossBoundary {
+		parts = append(parts, "cross_boundary")
 	}
 	if old.Strategy != next.Strategy {
 		parts = append(parts, "strategy")

@@ -27,8 +27,19 @@ func (r reportRecords) Load(tx store.ReadTx, service string) (reports.Service, e
 	if version == 0 {
 		return reports.Service{}, corruption.Ignore(err)
 	}
-	policy, err := r.Policy(tx, service)
-	return reports.Service{Version: version, Head: head, Policy: policy}, corruption.Ignore(err)
+	record, err := policyRecord(tx, service)
+	return reports.Service{Version: version, Head: head, Policy: record.GetPolicy(), Rule: record}, corruption.Ignore(err)
+}
+
+func (reportRecords) EndpointKey(service, id string) string { return endpointKey(service, id) }
+
+func (reportRecords) Registration(tx store.ReadTx, service, id string, head uint64) (*statev1.PastRegistration, error) {
+	var state statev1.EndpointState
+	version, damaged, err := loadOld(tx, endpointKey(service, id), &state)
+	if err != nil || version == 0 || damaged {
+		return nil, err
+	}
+	return registrationOf(&state, registeredAfter(&state, version, head)), nil
 }
 
 func (r reportRecords) SharedWith(tx store.ReadTx, service, caller string) (bool, error) {

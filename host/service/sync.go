@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
@@ -68,7 +69,7 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if len(req.Put)+len(req.Remove) == 0 {
 		return nil, nil
 	}
-	keys := []string{headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service)}
+	keys := []string{regions.Key, headKey(req.Service), weightsKey(req.Service), policyKey(req.Service), lastresort.Key(req.Service), templateKey(req.Service)}
 	for _, e := range req.Put {
 		keys = append(keys, endpointKey(req.Service, e.Id), addressKey(e.Address))
 	}
@@ -82,8 +83,12 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	if err := prefetchAddresses(tx, records[len(records)-len(req.Remove):]); err != nil {
 		return nil, err
 	}
+	after, err := snapshotVersion(tx, req.Service)
+	if err != nil {
+		return nil, err
+	}
 	for _, e := range req.Put {
-		if err := p.putSynced(tx, req.Source, req.Service, e); refusal.Is(err, refusal.AlreadyExists) {
+		if err := p.putSynced(tx, req.Source, req.Service, e, after); refusal.Is(err, refusal.AlreadyExists) {
 			conflicts = append(conflicts, e.Id)
 		} else if err != nil {
 			return nil, err
@@ -103,11 +108,11 @@ func (p *Plane) syncService(tx store.Tx, req *donav1.SyncEndpointsRequest) (conf
 	return conflicts, tx.IndexDelete(syncedServicesIndex(req.Source), req.Service)
 }
 
-func (p *Plane) putSynced(tx store.Tx, source, service string, e *donav1.SyncedEndpoint) error {
+func (p *Plane) putSynced(tx store.Tx, source, service string, e *donav1.SyncedEndpoint, after uint64) error {
 	beat := &donav1.EndpointHeartbeat{
 		EndpointId: e.Id, Address: e.Address, Variant: e.Variant, Region: e.Region, Zone: e.Zone, Draining: e.Draining, Failed: e.Failed,
 	}
-	if err := p.putEndpoint(tx, &statev1.Lease{Scope: service, Id: e.Id}, nil, beat, source, e.Stopped); err != nil {
+	if err := p.putEndpoint(tx, &statev1.Lease{Scope: service, Id: e.Id}, nil, beat, origin{source, e.Stopped, after}); err != nil {
 		return err
 	}
 	return tx.IndexPut(syncedEndpointsIndex(source, service), e.Id, 0)

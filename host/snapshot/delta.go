@@ -84,4 +84,9 @@ func (f *Feeds) delta(name string, from *Built, p *published) *Frame {
 
 // forget gives up what deltas could start from: whoever watches holds the newest
 // version long since.
-func (p *published) forget() { p.bases.Store(new([]base)) }
+func (p *published) forget() {
+	p.bases.Store(new([]base))
+	for _, view := range p.views {
+		view.forget()
+	}
+}

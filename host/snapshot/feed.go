@@ -182,6 +182,9 @@ func (fd *feed) build(ctx context.Context, cur *published) error {
 		return err
 	}
 	next.gap = gap
+	if err := fd.publishViews(next, cur); err != nil {
+		return err
+	}
 	fd.damaged(b.Damage)
 	crash.Point("snapshot.before-publish") // committed, and no watcher knows
 	fd.current.Store(next)

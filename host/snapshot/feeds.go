@@ -111,6 +111,8 @@ type Feeds struct {
 
 	mu    sync.Mutex // guards feeds and the watcher counts; held for map work only
 	feeds map[string]*feed
+
+	followsShared sync.Once
 }
 
 // New returns feeds that start with the first subscription of a name.
@@ -159,6 +161,9 @@ type Watcher struct {
 	LastVersion  uint64 // 0 = holds none
 	LastChecksum []byte
 	AcceptDelta  bool // after its first frame it takes deltas against what it got last
+	// View names the one of a version's Built.Views that this watcher gets. If it is nil, or
+	// there is no view of that name, the watcher gets the snapshot itself.
+	View func(*Built) string
 }
 
 // Subscribe opens a subscription to name, which need not exist yet. It must be
@@ -179,11 +184,12 @@ func (f *Feeds) Subscribe(name string, w Watcher) (*Subscription, error) {
 		f.feeds[name] = fd
 		f.metrics.feeds.Set(float64(len(f.feeds)))
 		f.wg.Go(func() { fd.run(f.ctx) })
+		f.followsShared.Do(func() { f.wg.Go(f.followShared) })
 	}
 	fd.watchers++
 	f.metrics.watchers.Inc()
 	fd.applied.joined(w.Client)
-	return &Subscription{feed: fd, client: w.Client, last: w.LastVersion, lastChecksum: w.LastChecksum, delta: w.AcceptDelta}, nil
+	return &Subscription{feed: fd, client: w.Client, last: w.LastVersion, lastChecksum: w.LastChecksum, delta: w.AcceptDelta, choose: w.View}, nil
 }
 
 // drop removes a feed that nobody watches; false when somebody does.

@@ -25,6 +25,9 @@ type Built struct {
 	// Damage says of each part of it that could not be read: it is as it was last, or
 	// left out. Alarms names them.
 	Damage []string
+	// Views are other forms of this version, by name. A watcher may select one with
+	// [Watcher.View]. They have no views of their own.
+	Views map[string]*Built
 }
 
 // A Frame is one message to a watcher: shared by all of them and immutable.
@@ -47,6 +50,7 @@ type published struct {
 	superseded chan struct{}
 	gap        uint64                 // the newest gap that was known when it was built
 	bases      atomic.Pointer[[]base] // what deltas to this version may start from
+	views      map[string]*published  // of Built.Views; only their frames and bases are used
 
 	once         sync.Once
 	unchanged    *Frame
@@ -63,6 +67,14 @@ func publish(b *Built, bases []base, m *metrics) (*published, error) {
 	}
 	p.bases.Store(&bases)
 	return p, nil
+}
+
+// view returns nil if p is nil or has no such view.
+func (p *published) view(name string) *published {
+	if p == nil {
+		return nil
+	}
+	return p.views[name]
 }
 
 // same returns the frame for a watcher that holds this version.

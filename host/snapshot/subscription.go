@@ -20,6 +20,9 @@ type Subscription struct {
 	begun        bool
 	seen         uint64 // version handed out last
 	closed       atomic.Bool
+
+	choose func(*Built) string // see Watcher.View
+	view   string              // that of the frame handed out last; empty = the snapshot itself
 }
 
 // Next waits for a version newer than the last one and returns its frame: always
@@ -43,11 +46,12 @@ func (s *Subscription) Next(ctx context.Context) (*Frame, error) {
 				return s.first(ctx, cur)
 			}
 			if cur.built.Version > s.seen {
-				frame := cur.full
-				if s.delta {
-					frame = fd.feeds.since(fd.name, cur, s.seen)
+				selected, view := s.selectView(cur)
+				frame := selected.full
+				if s.delta && view == s.view {
+					frame = fd.feeds.since(fd.name, selected, s.seen)
 				}
-				s.seen = cur.built.Version
+				s.seen, s.view = cur.built.Version, view
 				return frame, nil
 			}
 			changed = cur.superseded
@@ -97,9 +101,14 @@ func (s *Subscription) first(ctx context.Context, cur *published) (*Frame, error
 			return nil, err
 		}
 	}
-	frame := cur.full
-	if s.last != 0 && s.last == cur.built.Version && bytes.Equal(s.lastChecksum, cur.built.Checksum) {
-		same, err := cur.same(s.feed.feeds.metrics)
+	cur, err := s.leaveOtherView(ctx, cur)
+	if err != nil {
+		return nil, err
+	}
+	selected, view := s.selectView(cur)
+	frame := selected.full
+	if s.last != 0 && s.last == cur.built.Version && bytes.Equal(s.lastChecksum, selected.built.Checksum) {
+		same, err := selected.same(s.feed.feeds.metrics)
 		if err != nil {
 			return nil, fmt.Errorf("snapshot: %s: %w", s.feed.name, err)
 		}
@@ -107,6 +116,7 @@ func (s *Subscription) first(ctx context.Context, cur *published) (*Frame, error
 		s.feed.applied.holds(s.client, s.last)
 	}
 	s.begun, s.seen, s.lastChecksum = true, cur.built.Version, nil
+	s.view = view
 	return frame, nil
 }
 
@@ -129,6 +139,11 @@ func (s *Subscription) fromTheFuture(ctx context.Context, cur *published) (*publ
 		}
 		return cur, nil
 	}
+	return fd.await(ctx, cur, version)
+}
+
+// await has the feed publish without delay, and returns the first publication with at least that version.
+func (fd *feed) await(ctx context.Context, cur *published, version uint64) (*published, error) {
 	fd.hurry()
 	for cur.built.Version < version {
 		select {
@@ -143,8 +158,11 @@ func (s *Subscription) fromTheFuture(ctx context.Context, cur *published) (*publ
 	return cur, nil
 }
 
-// Newest returns the published snapshot. Next must have succeeded before.
-func (s *Subscription) Newest() *Built { return s.feed.current.Load().built }
+// Newest returns the watcher's view of the published snapshot. Next must have succeeded before.
+func (s *Subscription) Newest() *Built {
+	selected, _ := s.selectView(s.feed.current.Load())
+	return selected.built
+}
 
 // Close gives the place up.
 func (s *Subscription) Close() {

@@ -158,6 +158,7 @@ func (c *Client) stay(h *host, cancel context.CancelCauseFunc) (stop func() bool
 func (c *Client) sendReport(ctx context.Context, try int, batch *donav1.StatsBatch) (*donav1.ReportAck, error) {
 	if try == 0 {
 		c.reported, batch.CallerZone = hosts.None, c.opts.callerZone
+		batch.CallerRegion = &c.opts.callerRegion
 	}
 	h := c.next(c.reported)
 	c.reported = h.place

@@ -332,6 +332,9 @@ func (r *Registration) stream(ctx context.Context, h *host, accepted func()) err
 		return errors.New("the host closed the stream without accepting the endpoint")
 	}
 	late.Stop()
+	for _, warning := range header.Get("dona-warning") {
+		r.client.opts.log.Warn(warning, "endpoint", r.endpoint.ID, "service", r.endpoint.Service)
+	}
 	every := defaultHeartbeat
 	if ms := header.Get("dona-heartbeat-ms"); len(ms) > 0 {
 		if n, err := strconv.ParseUint(ms[0], 10, 31); err == nil && n > 0 {

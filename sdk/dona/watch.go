@@ -365,6 +365,10 @@ func (s *Service) load() error {
 	if err != nil {
 		return err
 	}
+	boundaries := kept.Snapshot.Config().GetBoundaries()
+	if own := boundaries.GetByRegion()[s.client.opts.callerRegion]; own != "" && own != boundaries.GetCaller() {
+		return fmt.Errorf("snapshot file %s was saved outside boundary %s, which this caller's region is in", kept.File, own)
+	}
 	program, err := s.compile(kept.Snapshot.Config())
 	if err != nil {
 		return fmt.Errorf("snapshot file %s: %w", kept.File, err)

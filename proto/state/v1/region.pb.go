@@ -22,107 +22,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type Presence_Kind int32
-
-const (
-	Presence_KIND_UNSPECIFIED Presence_Kind = 0 // it has a reporter ID
-	Presence_KIND_ANONYMOUS   Presence_Kind = 1 // it has none
-	Presence_KIND_XDS         Presence_Kind = 2
-)
-
-// Enum value maps for Presence_Kind.
-var (
-	Presence_Kind_name = map[int32]string{
-		0: "KIND_UNSPECIFIED",
-		1: "KIND_ANONYMOUS",
-		2: "KIND_XDS",
-	}
-	Presence_Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED": 0,
-		"KIND_ANONYMOUS":   1,
-		"KIND_XDS":         2,
-	}
-)
-
-func (x Presence_Kind) Enum() *Presence_Kind {
-	p := new(Presence_Kind)
-	*p = x
-	return p
-}
-
-func (x Presence_Kind) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (Presence_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_v1_region_proto_enumTypes[0].Descriptor()
-}
-
-func (Presence_Kind) Type() protoreflect.EnumType {
-	return &file_state_v1_region_proto_enumTypes[0]
-}
-
-func (x Presence_Kind) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use Presence_Kind.Descriptor instead.
-func (Presence_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_region_proto_rawDescGZIP(), []int{4, 0}
-}
-
-type Presence_State int32
-
-const (
-	Presence_STATE_UNSPECIFIED  Presence_State = 0 // connected
-	Presence_STATE_CLOSED       Presence_State = 1 // it has closed its watches
-	Presence_STATE_MISSING      Presence_State = 2 // they broke, or its host has stopped
-	Presence_STATE_DISCONNECTED Presence_State = 3 // and the audit log has recorded that
-)
-
-// Enum value maps for Presence_State.
-var (
-	Presence_State_name = map[int32]string{
-		0: "STATE_UNSPECIFIED",
-		1: "STATE_CLOSED",
-		2: "STATE_MISSING",
-		3: "STATE_DISCONNECTED",
-	}
-	Presence_State_value = map[string]int32{
-		"STATE_UNSPECIFIED":  0,
-		"STATE_CLOSED":       1,
-		"STATE_MISSING":      2,
-		"STATE_DISCONNECTED": 3,
-	}
-)
-
-func (x Presence_State) Enum() *Presence_State {
-	p := new(Presence_State)
-	*p = x
-	return p
-}
-
-func (x Presence_State) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (Presence_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_state_v1_region_proto_enumTypes[1].Descriptor()
-}
-
-func (Presence_State) Type() protoreflect.EnumType {
-	return &file_state_v1_region_proto_enumTypes[1]
-}
-
-func (x Presence_State) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use Presence_State.Descriptor instead.
-func (Presence_State) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_region_proto_rawDescGZIP(), []int{4, 1}
-}
-
 // regions: all of them. The record stays when the last one is deleted, because no snapshot's
 // version is lower than its version. Times are by the store's clock.
 type Regions struct {
@@ -188,7 +87,7 @@ func (x *Regions) GetShrunkMs() int64 {
 type RegionState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Region        *v1.Region             `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
-	BoundedMs     int64                  `protobuf:"varint,2,opt,name=bounded_ms,json=boundedMs,proto3" json:"bounded_ms,omitempty"` // when its boundary or its networks last changed
+	BoundedMs     int64                  `protobuf:"varint,2,opt,name=bounded_ms,json=boundedMs,proto3" json:"bounded_ms,omitempty"` // when its boundary last changed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -343,19 +242,17 @@ func (x *PastRegistration) GetAfterVersion() uint64 {
 	return 0
 }
 
-// presence/<client>; index presence/<process>. A client that watches services, or did so recently.
-// Best-effort. Times are by the store's clock.
+// presence/client/<hash of its name>. A client that watches services, or did so recently. It is in
+// the index presence/connected, presence/missing or presence/ended. Best-effort.
 type Presence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // its own; empty = unknown
-	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`   // as it declares it
-	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // the IP address from which it connects
-	Watches       []string               `protobuf:"bytes,4,rep,name=watches,proto3" json:"watches,omitempty"` // sorted
-	Kind          Presence_Kind          `protobuf:"varint,5,opt,name=kind,proto3,enum=state.v1.Presence_Kind" json:"kind,omitempty"`
-	Process       string                 `protobuf:"bytes,6,opt,name=process,proto3" json:"process,omitempty"` // of the host that wrote the record, as in HostRecord
-	State         Presence_State         `protobuf:"varint,7,opt,name=state,proto3,enum=state.v1.Presence_State" json:"state,omitempty"`
-	SinceMs       int64                  `protobuf:"varint,8,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // when it entered that state
-	Proxy         bool                   `protobuf:"varint,9,opt,name=proxy,proto3" json:"proxy,omitempty"`                    // it also watches ingress rules
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                       // its own; empty = unknown
+	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`                         // as it declares it
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`                       // the IP address from which it connects
+	Ingress       bool                   `protobuf:"varint,4,opt,name=ingress,proto3" json:"ingress,omitempty"`                      // it stands for the proxies at that address, and their watches of ingress rules
+	Sessions      []*PresenceSession     `protobuf:"bytes,5,rep,name=sessions,proto3" json:"sessions,omitempty"`                     // empty unless it is connected
+	MissingMs     int64                  `protobuf:"varint,6,opt,name=missing_ms,json=missingMs,proto3" json:"missing_ms,omitempty"` // store clock, when its last watch broke; 0 if it is connected or closed them itself
+	Audited       bool                   `protobuf:"varint,7,opt,name=audited,proto3" json:"audited,omitempty"`                      // the audit log has recorded that it is missing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -411,46 +308,183 @@ func (x *Presence) GetAddress() string {
 	return ""
 }
 
-func (x *Presence) GetWatches() []string {
+func (x *Presence) GetIngress() bool {
 	if x != nil {
-		return x.Watches
+		return x.Ingress
+	}
+	return false
+}
+
+func (x *Presence) GetSessions() []*PresenceSession {
+	if x != nil {
+		return x.Sessions
 	}
 	return nil
 }
 
-func (x *Presence) GetKind() Presence_Kind {
+func (x *Presence) GetMissingMs() int64 {
 	if x != nil {
-		return x.Kind
+		return x.MissingMs
 	}
-	return Presence_KIND_UNSPECIFIED
+	return 0
 }
 
-func (x *Presence) GetProcess() string {
+func (x *Presence) GetAudited() bool {
+	if x != nil {
+		return x.Audited
+	}
+	return false
+}
+
+// The watches of a client on one host process.
+type PresenceSession struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Process       string                 `protobuf:"bytes,1,opt,name=process,proto3" json:"process,omitempty"`   // as in HostRecord
+	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"` // sorted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PresenceSession) Reset() {
+	*x = PresenceSession{}
+	mi := &file_state_v1_region_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PresenceSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PresenceSession) ProtoMessage() {}
+
+func (x *PresenceSession) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PresenceSession.ProtoReflect.Descriptor instead.
+func (*PresenceSession) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PresenceSession) GetProcess() string {
 	if x != nil {
 		return x.Process
 	}
 	return ""
 }
 
-func (x *Presence) GetState() Presence_State {
+func (x *PresenceSession) GetServices() []string {
 	if x != nil {
-		return x.State
+		return x.Services
 	}
-	return Presence_STATE_UNSPECIFIED
+	return nil
 }
 
-func (x *Presence) GetSinceMs() int64 {
-	if x != nil {
-		return x.SinceMs
-	}
-	return 0
+// presence/host/<host> <process>; index presence/hosts. The callers of a host process whose region
+// is unknown or doubtful. Best-effort.
+type PresenceProblems struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Problems      []*PresenceProblem     `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Presence) GetProxy() bool {
+func (x *PresenceProblems) Reset() {
+	*x = PresenceProblems{}
+	mi := &file_state_v1_region_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PresenceProblems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PresenceProblems) ProtoMessage() {}
+
+func (x *PresenceProblems) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[6]
 	if x != nil {
-		return x.Proxy
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
 	}
-	return false
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PresenceProblems.ProtoReflect.Descriptor instead.
+func (*PresenceProblems) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *PresenceProblems) GetProblems() []*PresenceProblem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+type PresenceProblem struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"` // that they watch
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PresenceProblem) Reset() {
+	*x = PresenceProblem{}
+	mi := &file_state_v1_region_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PresenceProblem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PresenceProblem) ProtoMessage() {}
+
+func (x *PresenceProblem) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_region_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PresenceProblem.ProtoReflect.Descriptor instead.
+func (*PresenceProblem) Descriptor() ([]byte, []int) {
+	return file_state_v1_region_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PresenceProblem) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *PresenceProblem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
 }
 
 var File_state_v1_region_proto protoreflect.FileDescriptor
@@ -472,26 +506,24 @@ const file_state_v1_region_proto_rawDesc = "" +
 	"\x10PastRegistration\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
-	"\rafter_version\x18\x03 \x01(\x04R\fafterVersion\"\xb5\x03\n" +
+	"\rafter_version\x18\x03 \x01(\x04R\fafterVersion\"\xe0\x01\n" +
 	"\bPresence\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
-	"\awatches\x18\x04 \x03(\tR\awatches\x12+\n" +
-	"\x04kind\x18\x05 \x01(\x0e2\x17.state.v1.Presence.KindR\x04kind\x12\x18\n" +
-	"\aprocess\x18\x06 \x01(\tR\aprocess\x12.\n" +
-	"\x05state\x18\a \x01(\x0e2\x18.state.v1.Presence.StateR\x05state\x12\x19\n" +
-	"\bsince_ms\x18\b \x01(\x03R\asinceMs\x12\x14\n" +
-	"\x05proxy\x18\t \x01(\bR\x05proxy\">\n" +
-	"\x04Kind\x12\x14\n" +
-	"\x10KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
-	"\x0eKIND_ANONYMOUS\x10\x01\x12\f\n" +
-	"\bKIND_XDS\x10\x02\"[\n" +
-	"\x05State\x12\x15\n" +
-	"\x11STATE_UNSPECIFIED\x10\x00\x12\x10\n" +
-	"\fSTATE_CLOSED\x10\x01\x12\x11\n" +
-	"\rSTATE_MISSING\x10\x02\x12\x16\n" +
-	"\x12STATE_DISCONNECTED\x10\x03B\x95\x01\n" +
+	"\aingress\x18\x04 \x01(\bR\aingress\x125\n" +
+	"\bsessions\x18\x05 \x03(\v2\x19.state.v1.PresenceSessionR\bsessions\x12\x1d\n" +
+	"\n" +
+	"missing_ms\x18\x06 \x01(\x03R\tmissingMs\x12\x18\n" +
+	"\aaudited\x18\a \x01(\bR\aaudited\"G\n" +
+	"\x0fPresenceSession\x12\x18\n" +
+	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x1a\n" +
+	"\bservices\x18\x02 \x03(\tR\bservices\"I\n" +
+	"\x10PresenceProblems\x125\n" +
+	"\bproblems\x18\x01 \x03(\v2\x19.state.v1.PresenceProblemR\bproblems\"?\n" +
+	"\x0fPresenceProblem\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04textB\x95\x01\n" +
 	"\fcom.state.v1B\vRegionProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -506,24 +538,24 @@ func file_state_v1_region_proto_rawDescGZIP() []byte {
 	return file_state_v1_region_proto_rawDescData
 }
 
-var file_state_v1_region_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_state_v1_region_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_state_v1_region_proto_goTypes = []any{
-	(Presence_Kind)(0),        // 0: state.v1.Presence.Kind
-	(Presence_State)(0),       // 1: state.v1.Presence.State
-	(*Regions)(nil),           // 2: state.v1.Regions
-	(*RegionState)(nil),       // 3: state.v1.RegionState
-	(*PastRegistrations)(nil), // 4: state.v1.PastRegistrations
-	(*PastRegistration)(nil),  // 5: state.v1.PastRegistration
-	(*Presence)(nil),          // 6: state.v1.Presence
-	(*v1.Region)(nil),         // 7: dona.v1.Region
+	(*Regions)(nil),           // 0: state.v1.Regions
+	(*RegionState)(nil),       // 1: state.v1.RegionState
+	(*PastRegistrations)(nil), // 2: state.v1.PastRegistrations
+	(*PastRegistration)(nil),  // 3: state.v1.PastRegistration
+	(*Presence)(nil),          // 4: state.v1.Presence
+	(*PresenceSession)(nil),   // 5: state.v1.PresenceSession
+	(*PresenceProblems)(nil),  // 6: state.v1.PresenceProblems
+	(*PresenceProblem)(nil),   // 7: state.v1.PresenceProblem
+	(*v1.Region)(nil),         // 8: dona.v1.Region
 }
 var file_state_v1_region_proto_depIdxs = []int32{
-	3, // 0: state.v1.Regions.regions:type_name -> state.v1.RegionState
-	7, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
-	5, // 2: state.v1.PastRegistrations.registrations:type_name -> state.v1.PastRegistration
-	0, // 3: state.v1.Presence.kind:type_name -> state.v1.Presence.Kind
-	1, // 4: state.v1.Presence.state:type_name -> state.v1.Presence.State
+	1, // 0: state.v1.Regions.regions:type_name -> state.v1.RegionState
+	8, // 1: state.v1.RegionState.region:type_name -> dona.v1.Region
+	3, // 2: state.v1.PastRegistrations.registrations:type_name -> state.v1.PastRegistration
+	5, // 3: state.v1.Presence.sessions:type_name -> state.v1.PresenceSession
+	7, // 4: state.v1.PresenceProblems.problems:type_name -> state.v1.PresenceProblem
 	5, // [5:5] is the sub-list for method output_type
 	5, // [5:5] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
@@ -541,14 +573,13 @@ func file_state_v1_region_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_region_proto_rawDesc), len(file_state_v1_region_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   5,
+			NumEnums:      0,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_state_v1_region_proto_goTypes,
 		DependencyIndexes: file_state_v1_region_proto_depIdxs,
-		EnumInfos:         file_state_v1_region_proto_enumTypes,
 		MessageInfos:      file_state_v1_region_proto_msgTypes,
 	}.Build()
 	File_state_v1_region_proto = out.File

@@ -14,10 +14,18 @@ type DeniedError struct {
 	Requested []string // regions of the request; empty = any
 	Ingress   []string // regions of the ingress rule; empty = any
 	Allowed   []string // regions that all three lists allow
+	Boundary  string   // the caller's boundary, to which Policy is restricted; empty = none
 }
 
 // Error names the regions that would have been allowed.
 func (e *DeniedError) Error() string {
+	if e.Boundary != "" {
+		return e.regions() + "; the caller is inside boundary " + e.Boundary
+	}
+	return e.regions()
+}
+
+func (e *DeniedError) regions() string {
 	if len(e.Allowed) > 0 {
 		return fmt.Sprintf("residency: no endpoint in %s (service %s)", strings.Join(e.Allowed, ", "), e.Service)
 	}

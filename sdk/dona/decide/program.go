@@ -44,6 +44,7 @@ type Program struct {
 	keys        *bucket.Table   // weights first, then flags
 	policy      []string
 	ruleID      string
+	boundary    string // the caller's, if it restricts this snapshot
 	plan        *donav1.Plan
 	zone        string                   // the caller's; may be empty
 	hash        donav1.HashPolicy_Source // of the plan; unspecified = it does not hash
@@ -104,6 +105,7 @@ func CompileForZone(s *donav1.ConfigSnapshot, loads *plan.Loads, zone string) (*
 		weightsKey: "@weights/" + s.GetService(),
 		policy:     slices.Clone(s.GetResidency().GetAllowedRegions()),
 		ruleID:     s.GetResidency().GetRuleId(),
+		boundary:   s.GetBoundaries().GetCaller(),
 		plan:       s.GetPlan(),
 		zone:       zone,
 		resort:     s.GetLastResort(),

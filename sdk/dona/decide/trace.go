@@ -74,6 +74,9 @@ func (t *Trace) add(name, result string, detail ...string) {
 
 func (t *Trace) residency(p *Program, v *View) {
 	var detail []string
+	if p.boundary != "" {
+		detail = append(detail, "the caller is inside boundary "+p.boundary)
+	}
 	if len(p.policy) > 0 {
 		line := "policy allows " + strings.Join(p.policy, ", ")
 		if p.ruleID != "" {

@@ -202,7 +202,7 @@ func (p *Program) prepareErrors(v *View) {
 	v.nothing = refusal{KindUnavailable, unavailable("no endpoint is accepting requests")}
 	if v.constrained {
 		v.nothing = refusal{KindDenied, &DeniedError{Service: p.service, Policy: p.policy, RuleID: p.ruleID,
-			Requested: v.requested, Ingress: v.ingress, Allowed: v.allowed}}
+			Requested: v.requested, Ingress: v.ingress, Allowed: v.allowed, Boundary: p.boundary}}
 	}
 	why := "all variants with endpoints are quarantined"
 	if len(p.weights) > 0 {

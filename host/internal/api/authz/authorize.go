@@ -93,6 +93,8 @@ func denyAdminSettings(req *donav1.SetServicePolicyRequest) error {
 	switch {
 	case req.Residency != nil || req.ClearResidency || req.AuditPerBatch != nil:
 		return refusal.New(refusal.Denied, "changing residency or audit settings requires the admin role")
+	case req.CrossBoundary != nil:
+		return refusal.New(refusal.Denied, "changing cross_boundary requires the admin role")
 	case req.ProbeConfig.GetFields()["allow"] != nil:
 		return refusal.New(refusal.Denied, "allow in a probe configuration requires the admin role")
 	}

@@ -33,17 +33,18 @@ type watchedService struct {
 	clients int // guarded by Server.mu
 
 	mu     sync.Mutex
-	newest *config
+	newest map[string]*config // by the callers' boundary
 }
 
 // config returns the translation of s or of a newer snapshot.
 func (w *watchedService) config(s *donav1.ConfigSnapshot) *config {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.newest == nil || w.newest.version < s.Version {
-		w.newest = translate(s)
+	boundary := s.GetBoundaries().GetCaller()
+	if c := w.newest[boundary]; c == nil || c.version < s.Version {
+		w.newest[boundary] = translate(s)
 	}
-	return w.newest
+	return w.newest[boundary]
 }
 
 // join adds a client. first is true if the caller is not being recorded yet.
@@ -54,7 +55,7 @@ func (s *Server) join(c Caller) (w *watchedService, first bool) {
 		s.services, s.callers = map[string]*watchedService{}, map[Caller]*callerState{}
 	}
 	if s.services[c.Service] == nil {
-		s.services[c.Service] = &watchedService{}
+		s.services[c.Service] = &watchedService{newest: map[string]*config{}}
 	}
 	if first = s.callers[c] == nil; first {
 		s.callers[c] = &callerState{}

@@ -57,7 +57,7 @@ func (st *stream) target(name string, held uint64) (*target, error) {
 	go st.run(func() error {
 		err := st.Authorize(ctx, name,
 			func(ctx context.Context) error {
-				return st.follow(ctx, t, snapshot.Watcher{Client: client, LastVersion: held})
+				return st.follow(ctx, t, snapshot.Watcher{Client: client, LastVersion: held, View: st.View})
 			},
 			func() { st.update(ctx, func() error { t.deny(); return nil }) })
 		if ctx.Err() == nil {

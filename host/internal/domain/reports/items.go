@@ -31,6 +31,9 @@ type serviceItems struct {
 	offTime   uint32 // invalid because of their timestamp
 	audited   uint32 // valid decisions and exposures
 	auditLost bool   // a decision or exposure is among offTime
+
+	flows        map[flowKey]*flowItem // the valid calls, whatever their time
+	invalidCalls uint64
 }
 
 // decision identifies a group of equal residency decisions.
@@ -72,13 +75,23 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 		return valid
 	}
+	acceptCall := func(c *donav1.CallOutcome, failed bool) bool {
+		valid := validCall(c)
+		kept := accept(c.GetService(), c.GetUnixMs(), valid, false)
+		if valid && limits.Service(c.Service) == nil {
+			s.addFlow(c, failed)
+		} else {
+			s.invalidCalls += uint64(max(c.GetCount(), 1))
+		}
+		return kept
+	}
 	for i, c := range b.Calls {
-		if accept(c.GetService(), c.GetUnixMs(), validCall(c), false) {
+		if acceptCall(c, !c.GetSuccess()) {
 			s.calls = appendItem(s.calls, b.Calls, i)
 		}
 	}
 	for _, c := range b.Abandoned {
-		if accept(c.GetService(), c.GetUnixMs(), validCall(c), false) {
+		if acceptCall(c, true) {
 			s.abandoned = append(s.abandoned, c)
 		}
 	}

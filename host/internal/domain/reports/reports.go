@@ -15,6 +15,7 @@ import (
 	"hash/maphash"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -49,6 +51,7 @@ type Ingester struct {
 	typeErrors *prometheus.CounterVec
 	schedule   schedule
 	clocks     clocks
+	hasRegions atomic.Bool // as of the latest commit
 	*queue
 }
 
@@ -113,6 +116,9 @@ func CheckBatch(b *donav1.StatsBatch) error {
 	if err := refusal.Check("caller_zone", limits.OptionalName(b.CallerZone)); err != nil {
 		return err
 	}
+	if err := refusal.Check("caller_region", limits.OptionalName(b.GetCallerRegion())); err != nil {
+		return err
+	}
 	if b.Sequence == 0 {
 		if len(b.Exposures)+len(b.Audits)+len(b.Applied)+len(b.Open) > 0 {
 			return refusal.Field("sequence", "is 0: a batch without a sequence number may contain only calls")
@@ -137,7 +143,9 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 	wall := r.o.Wall()
 	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(r.inHostTime(by, b, wall), wall),
 		size: reportOverhead, delayed: b.Delayed, durability: store.Soft, done: make(chan struct{})}
-	if len(b.Audits)+len(b.Exposures) > 0 {
+	one.origin, one.dropped = originFrom(ctx), b.Dropped
+	hasFlows := r.hasRegions.Load() && len(b.Calls)+len(b.Abandoned) > 0
+	if hasFlows || len(b.Audits)+len(b.Exposures) > 0 {
 		one.durability = store.Hard
 	}
 	for _, items := range one.items {
@@ -203,6 +211,8 @@ type report struct {
 	delayed    bool // by its sender
 	mayDelay   bool // the host has enough callers to delay their reports
 	durability store.Durability
+	origin     *presence.Origin // nil = not known yet
+	dropped    uint64           // items that its sender has dropped
 
 	result reportResult
 	done   chan struct{} // closed when result is final
@@ -255,6 +265,7 @@ func (r *Ingester) commit(ctx context.Context, group []*report, grouped bool) {
 		err = errOverloaded()
 	}
 	if err == nil {
+		r.hasRegions.Store(t.regions.Defined())
 		for name, s := range t.services {
 			r.bufferStats(name, s.stats)
 			if s.typeErrors > 0 {

@@ -16,6 +16,11 @@ type Services interface {
 	Load(tx store.ReadTx, service string) (Service, error)
 	Exists(tx store.ReadTx, service string) (bool, error)
 	SharedWith(tx store.ReadTx, service, caller string) (bool, error)
+	// EndpointKey names the record that Registration reads.
+	EndpointKey(service, id string) string
+	// Registration returns nil unless the endpoint is registered. head is Service.Version.
+	Registration(tx store.ReadTx, service, id string, head uint64) (*statev1.PastRegistration, error)
+
 	// DropClosed removes silent endpoints that refuse connections.
 	DropClosed(tx store.Tx, service string, ids []string) error
 
@@ -32,6 +37,7 @@ type Service struct {
 	Version uint64 // of its snapshot
 	Head    *statev1.ServiceHead
 	Policy  *donav1.ServicePolicy // nil if it is corrupt
+	Rule    *statev1.Policy       // the record of Policy
 }
 
 // A CallCounter adds calls to the windows that rollouts evaluate.

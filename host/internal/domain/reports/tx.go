@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/pages"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
@@ -25,22 +26,42 @@ type reportTx struct {
 	grouped   bool // statistics are merged, and may be written later
 	storeFull bool // only counters may be written, no audit entries
 	services  map[string]*reportedService
+	regions   *regions.Table
+	host      chain // for the gaps that concern no one service
+}
+
+// chain has the pending counts of an audit chain, once they are loaded.
+type chain struct {
+	loaded  bool
+	pending *audit.Pending // nil if the chain is corrupt
+}
+
+func (c chain) save(tx store.Tx) error {
+	if c.pending == nil {
+		return nil
+	}
+	return c.pending.Save(tx)
 }
 
 // reportedService is the state of one service that all reports of a group share.
 type reportedService struct {
 	Service
-	loaded   bool           // pending and perBatch are set
-	pending  *audit.Pending // nil if the chain is corrupt
+	chain
+	audited  bool // perBatch is set
 	perBatch bool
 	delayed  bool    // a report about it was delayed
 	stats    []stats // not written yet
 
-	typeErrors uint64
+	typeErrors    uint64
+	registrations map[string]*placedRegistration // by endpoint ID; nil for one that is not registered
 }
 
 func (t *reportTx) run(group []*report) error {
 	if err := t.prefetch(group); err != nil {
+		return err
+	}
+	var err error
+	if t.regions, err = regions.Load(t.tx); corruption.Ignore(err) != nil {
 		return err
 	}
 	for _, r := range group {
@@ -48,11 +69,12 @@ func (t *reportTx) run(group []*report) error {
 			return err
 		}
 	}
+	if err := t.host.save(t.tx); err != nil {
+		return err
+	}
 	for name, s := range t.services {
-		if s.pending != nil {
-			if err := s.pending.Save(t.tx); err != nil {
-				return err
-			}
+		if err := s.save(t.tx); err != nil {
+			return err
 		}
 		// A rollout must see its calls without delay. A round's calls need no further merging.
 		if t.grouped && (t.measured(name) || s.delayed && len(t.services) <= maxSlotServices && t.inFirstSlot(name)) {
@@ -67,8 +89,11 @@ func (t *reportTx) run(group []*report) error {
 
 // prefetch reads the group's records in one round trip.
 func (t *reportTx) prefetch(group []*report) error {
-	keys := make([]string, 0, 6*len(group))
+	keys := append(make([]string, 0, 6*len(group)), regions.Key)
 	for _, r := range group {
+		if t.hasRegions.Load() {
+			keys = append(keys, t.flowKeys(r)...)
+		}
 		if r.sequence != 0 {
 			keys = append(keys, fenceKey(r.by.Name(r.id)))
 		}
@@ -117,6 +142,11 @@ func (t *reportTx) count(r *report) error {
 		r.result.offTime += items.offTime
 		r.result.applied = append(r.result.applied, items.applied...)
 		if err := t.countItems(r, s, items, fence.Gap); err != nil {
+			return err
+		}
+	}
+	if t.regions.Defined() && !r.result.replay {
+		if err := t.countFlows(r); err != nil {
 			return err
 		}
 	}
@@ -215,11 +245,11 @@ func ofKnownVariants(head *statev1.ServiceHead, calls []*donav1.CallOutcome) []*
 
 // audit records a report's decisions, exposures and gaps, as counts or as entries.
 func (t *reportTx) audit(r *report, s *reportedService, items *serviceItems, gap uint64) (recorded bool, err error) {
-	if !s.loaded {
-		if s.pending, err = t.o.Audit.Pending(t.tx, items.service, t.o.Host); corruption.Ignore(err) != nil {
-			return false, err
-		}
-		s.loaded, s.perBatch = true, s.Policy.GetAuditPerBatch() && !t.storeFull
+	if err := t.loadChain(&s.chain, items.service); err != nil {
+		return false, err
+	}
+	if !s.audited {
+		s.audited, s.perBatch = true, s.Policy.GetAuditPerBatch() && !t.storeFull
 		if s.perBatch {
 			t.summarized.Delete(items.service)
 		} else if !t.storeFull {

@@ -82,6 +82,7 @@ func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string)
 		if err := store.Save(tx, memberKey(n.o.HostID), &statev1.HostRecord{
 			Id: n.o.HostID, Version: n.o.Version, Grpc: addr, Process: n.process,
 			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed, RunsAfterPromotion: true,
+			EnforcesBoundaries: true,
 		}); err != nil {
 			return err
 		}
@@ -175,10 +176,19 @@ func RunsRelease(tx store.ReadTx, releases ...string) (bool, error) {
 }
 
 // WithoutAfterPromotion lists the live hosts that do not run checks after a promotion.
-func WithoutAfterPromotion(tx store.ReadTx) (ids []string, _ error) {
+func WithoutAfterPromotion(tx store.ReadTx) ([]string, error) {
+	return hostsWithout(tx, (*statev1.HostRecord).GetRunsAfterPromotion)
+}
+
+// WithoutBoundaries lists the live hosts that ignore regions.
+func WithoutBoundaries(tx store.ReadTx) ([]string, error) {
+	return hostsWithout(tx, (*statev1.HostRecord).GetEnforcesBoundaries)
+}
+
+func hostsWithout(tx store.ReadTx, has func(*statev1.HostRecord) bool) (ids []string, _ error) {
 	hosts, err := hostsWithin(tx, memberGone, "")
 	for _, host := range hosts {
-		if !host.RunsAfterPromotion {
+		if !has(host) {
 			ids = append(ids, host.Id)
 		}
 	}

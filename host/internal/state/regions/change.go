@@ -81,12 +81,16 @@ func (t *Table) With(name string, next *donav1.Region, now time.Time) (*Table, e
 		state = proto.CloneOf(t.state)
 	}
 	state.ChangedMs = now.UnixMilli()
-	if old := t.BoundaryOf(name); old != "" && old != next.GetBoundary() {
-		state.ShrunkMs = state.ChangedMs
+	boundedMS := t.boundedMS(name)
+	if old := t.BoundaryOf(name); old != next.GetBoundary() {
+		boundedMS = state.ChangedMs
+		if old != "" {
+			state.ShrunkMs = state.ChangedMs
+		}
 	}
 	state.Regions = slices.DeleteFunc(state.Regions, func(r *statev1.RegionState) bool { return r.Region.Name == name })
 	if next != nil {
-		state.Regions = append(state.Regions, &statev1.RegionState{Region: next, BoundedMs: state.ChangedMs})
+		state.Regions = append(state.Regions, &statev1.RegionState{Region: next, BoundedMs: boundedMS})
 		slices.SortFunc(state.Regions, func(a, b *statev1.RegionState) int { return cmp.Compare(a.Region.Name, b.Region.Name) })
 	}
 	result, err := newTable(state)
@@ -103,3 +107,11 @@ func (t *Table) With(name string, next *donav1.Region, now time.Time) (*Table, e
 
 // Save stores a table, which gives the snapshot of every service a new version.
 func (t *Table) Save(tx store.Tx) error { return store.Save(tx, Key, t.state) }
+
+// Preview returns a transaction in which [Load] returns this table.
+func (t *Table) Preview(tx store.ReadTx) store.ReadTx { return preview{tx, t} }
+
+type preview struct {
+	store.ReadTx
+	table *Table
+}

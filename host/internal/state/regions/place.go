@@ -46,7 +46,7 @@ func (t *Table) Endpoint(region, address string) Place {
 		return Place{Source: residency.Unknown}
 	}
 	var containing []string
-	if t != nil && len(t.networks) > 0 {
+	if t.HasNetworks() {
 		containing = t.Containing(IP(address))
 	}
 	return t.declared(region, containing)
@@ -95,9 +95,14 @@ func (t *Table) commonBoundary(regions []string) (boundary string) {
 	return boundary
 }
 
+// Excludes reports whether an endpoint's address lies only in other regions' networks.
+func (t *Table) Excludes(e *donav1.Endpoint) bool {
+	return t != nil && t.Endpoint(e.GetRegion(), e.GetAddress()).Source == residency.Conflict
+}
+
 // Exclusion returns why an endpoint gets no traffic, or "" if its address and region agree.
 func (t *Table) Exclusion(e *donav1.Endpoint) string {
-	if t.Endpoint(e.Region, e.Address).Source != residency.Conflict {
+	if !t.Excludes(e) {
 		return ""
 	}
 	return fmt.Sprintf("endpoint %s gets no traffic: it declares region %s, but its address %s is in the networks of %s; correct its region or address, or the networks with dona region set",

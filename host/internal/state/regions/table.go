@@ -5,6 +5,7 @@ package regions
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -25,6 +26,7 @@ type Table struct {
 	state      *statev1.Regions
 	byName     map[string]*statev1.RegionState
 	boundaries map[string][]string // the regions of each, sorted
+	byRegion   map[string]string   // the boundary of each region that has one
 	networks   []network
 }
 
@@ -39,6 +41,9 @@ var parsed atomic.Pointer[Table]
 // Load reads the regions. It returns nil if none was ever defined, and [store.ErrDamaged] if the
 // record is corrupt.
 func Load(tx store.ReadTx) (*Table, error) {
+	if p, isPreview := tx.(preview); isPreview {
+		return p.table, nil
+	}
 	record, err := tx.Get(Key)
 	if err != nil || !record.Exists() {
 		return nil, err
@@ -62,17 +67,18 @@ func Load(tx store.ReadTx) (*Table, error) {
 
 func newTable(state *statev1.Regions) (*Table, error) {
 	if state.ChangedMs == 0 { // an empty record would open every boundary
-		return nil, fmt.Errorf("the time of its last change is missing")
+		return nil, errors.New("the time of its last change is missing")
 	}
-	t := &Table{state: state, byName: map[string]*statev1.RegionState{}, boundaries: map[string][]string{}}
+	t := &Table{state: state, byName: map[string]*statev1.RegionState{}, boundaries: map[string][]string{}, byRegion: map[string]string{}}
 	for _, r := range state.Regions {
 		name, boundary := r.Region.GetName(), r.Region.GetBoundary()
 		if name == "" {
-			return nil, fmt.Errorf("a region has no name")
+			return nil, errors.New("a region has no name")
 		}
 		t.byName[name] = r
 		if boundary != "" {
 			t.boundaries[boundary] = append(t.boundaries[boundary], name)
+			t.byRegion[name] = boundary
 		}
 		for _, text := range r.Region.Networks {
 			prefix, err := netip.ParsePrefix(text)
@@ -133,6 +139,14 @@ func (t *Table) Boundaries() []string {
 	}
 	return slices.Sorted(maps.Keys(t.boundaries))
 }
+
+// ForSnapshot describes the boundaries to a caller inside the given one, which may be empty.
+func (t *Table) ForSnapshot(boundary string) *donav1.Boundaries {
+	return &donav1.Boundaries{Caller: boundary, ByRegion: t.byRegion}
+}
+
+// HasNetworks reports whether any region has a network.
+func (t *Table) HasNetworks() bool { return t != nil && len(t.networks) > 0 }
 
 // Members returns the regions of a boundary, sorted. The caller must not modify them.
 func (t *Table) Members(boundary string) []string {

@@ -15,11 +15,13 @@ import (
 	"github.com/dodona-project/dodona/host/internal/wiring/loop"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // Options are the dependencies of the jobs.
 type Options struct {
+	Store       store.Store
 	Plane       *service.Plane
 	Sessions    *session.Registry
 	Revocations *identity.Revocations
@@ -34,6 +36,7 @@ func Loops(o Options) []loop.Loop {
 		loop.New("controllers", o.watchControllers),
 		loop.New("last resort", o.watchLastResort),
 		loop.New("revoked endpoints", o.evictRevoked),
+		loop.New("regions", o.followRegions),
 		loop.New("collector", o.removeInactive),
 	}
 }

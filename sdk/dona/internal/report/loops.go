@@ -94,6 +94,7 @@ func (r *Reporter) drain() (events int) {
 func (r *Reporter) send() {
 	defer close(r.sent)
 	var sequence uint64
+	var announced uint64 // of Stats.Dropped
 	for {
 		closing := false
 		select {
@@ -117,6 +118,8 @@ func (r *Reporter) send() {
 			sequence++
 			batch.Sequence = sequence
 			batch.ReporterId, _ = r.ID()
+			dropped := r.Stats().Dropped
+			batch.Dropped, announced = dropped-announced, dropped
 			if r.deliver(batch) {
 				sequence = 0 // under a new id
 			}
