@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -36,12 +37,12 @@ func (t *reportTx) flowKeys(r *report) (keys []string) {
 		keys = append(keys, presence.Key(r.by.Name(r.id)))
 	}
 	for _, items := range r.items {
-		if len(items.flows) == 0 {
+		if len(items.flows()) == 0 || limits.Service(items.service) != nil {
 			continue
 		}
 		keys = append(keys, audit.PendingKeys(items.service, t.o.Host)...)
-		for _, id := range items.endpoints() {
-			keys = append(keys, t.o.Services.EndpointKey(items.service, id))
+		for _, item := range items.flows() {
+			keys = append(keys, t.o.Services.EndpointKey(items.service, item.endpoint))
 		}
 	}
 	return keys
@@ -60,31 +61,32 @@ type flowKey struct {
 	lastResort       bool
 }
 
-// addFlow notes a valid call for countFlows.
-func (s *serviceItems) addFlow(c *donav1.CallOutcome, failed bool) {
-	key := flowKey{c.CallerService, c.EndpointId, c.ConfigVersion, c.UnixMs / 1000, c.LastResort}
-	item := s.flows[key]
-	if item == nil {
-		if s.flows == nil {
-			s.flows = map[flowKey]*flowItem{}
-		}
-		item = &flowItem{flowKey: key}
-		s.flows[key] = item
+// flows returns the sums of the valid calls. A cluster without regions never works them out.
+func (s *serviceItems) flows() []flowItem {
+	if s.summed != nil {
+		return s.summed
 	}
-	item.count += uint64(max(c.Count, 1))
-	if failed {
-		item.failed += uint64(max(c.Count, 1))
-	}
-}
-
-func (s *serviceItems) endpoints() (ids []string) {
-	for key := range s.flows {
-		if key.endpoint != "" {
-			ids = append(ids, key.endpoint)
+	index := map[flowKey]int{}
+	add := func(calls []*donav1.CallOutcome, abandoned bool) {
+		for _, c := range calls {
+			key := flowKey{c.CallerService, c.EndpointId, c.ConfigVersion, c.UnixMs / 1000, c.LastResort}
+			at, found := index[key]
+			if !found {
+				at = len(s.summed)
+				index[key] = at
+				s.summed = append(s.summed, flowItem{flowKey: key})
+			}
+			s.summed[at].count += uint64(max(c.Count, 1))
+			if abandoned || !c.Success {
+				s.summed[at].failed += uint64(max(c.Count, 1))
+			}
 		}
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
+	add(s.calls, false)
+	add(s.late, false)
+	add(s.abandoned, true)
+	add(s.lateAbandoned, true)
+	return s.summed
 }
 
 // countFlows counts the calls of a report that is not a replay.
@@ -105,8 +107,8 @@ func (t *reportTx) countFlows(r *report) error {
 			return err
 		}
 		rejected += uncounted + items.invalidCalls
-		for key := range items.flows {
-			name = cmp.Or(name, key.caller)
+		for _, item := range items.flows() {
+			name = cmp.Or(name, item.caller)
 		}
 	}
 	if rejected+r.dropped == 0 {
@@ -133,7 +135,7 @@ func (t *reportTx) placeReporter(r *report) (regions.Place, error) {
 // countServiceFlows returns how many calls it could not count. s is nil if the reporter may not
 // report about the service.
 func (t *reportTx) countServiceFlows(r *report, s *reportedService, items *serviceItems, caller regions.Place) (uncounted uint64, err error) {
-	for _, item := range items.flows {
+	for _, item := range items.flows() {
 		uncounted += item.count
 	}
 	if s == nil || uncounted == 0 {
@@ -142,7 +144,7 @@ func (t *reportTx) countServiceFlows(r *report, s *reportedService, items *servi
 	now := t.tx.Now().UnixMilli()
 	clockOffset := now - t.o.Wall().UnixMilli()
 	err = t.addCounts(&s.chain, items.service, func(counts *audit.Counts) error {
-		for _, item := range items.flows {
+		for _, item := range items.flows() {
 			endpoint, err := t.placeEndpoint(s, items.service, item.flowKey)
 			if err != nil {
 				return err

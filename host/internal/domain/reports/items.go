@@ -32,8 +32,10 @@ type serviceItems struct {
 	audited   uint32 // valid decisions and exposures
 	auditLost bool   // a decision or exposure is among offTime
 
-	flows        map[flowKey]*flowItem // the valid calls, whatever their time
-	invalidCalls uint64
+	// Statistics leave out the calls of offTime, but flows do not.
+	late, lateAbandoned []*donav1.CallOutcome
+	invalidCalls        uint64
+	summed              []flowItem // see flows
 }
 
 // decision identifies a group of equal residency decisions.
@@ -75,24 +77,24 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 		return valid
 	}
-	acceptCall := func(c *donav1.CallOutcome, failed bool) bool {
-		valid := validCall(c)
-		kept := accept(c.GetService(), c.GetUnixMs(), valid, false)
-		if valid && limits.Service(c.Service) == nil {
-			s.addFlow(c, failed)
-		} else {
-			s.invalidCalls += uint64(max(c.GetCount(), 1))
-		}
-		return kept
-	}
 	for i, c := range b.Calls {
-		if acceptCall(c, !c.GetSuccess()) {
+		switch valid := validCall(c); {
+		case accept(c.GetService(), c.GetUnixMs(), valid, false):
 			s.calls = appendItem(s.calls, b.Calls, i)
+		case valid:
+			s.late = append(s.late, c)
+		default:
+			s.invalidCalls += uint64(max(c.GetCount(), 1))
 		}
 	}
 	for _, c := range b.Abandoned {
-		if acceptCall(c, true) {
+		switch valid := validCall(c); {
+		case accept(c.GetService(), c.GetUnixMs(), valid, false):
 			s.abandoned = append(s.abandoned, c)
+		case valid:
+			s.lateAbandoned = append(s.lateAbandoned, c)
+		default:
+			s.invalidCalls += uint64(max(c.GetCount(), 1))
 		}
 	}
 	for _, c := range b.Open {

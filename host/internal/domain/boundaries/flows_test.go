@@ -1,0 +1,218 @@
+package boundaries_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/session"
+	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+)
+
+// withCaller starts a host to which the client a in eu-west is connected. Reports do not go through
+// that host.
+func (c *cluster) withCaller() *presence.Tracker {
+	tracker, _ := c.startHost("h2")
+	tracker.Join(client("a", "eu-west", "10.1.0.9"), "pay", 0)
+	time.Sleep(time.Second)
+	return tracker
+}
+
+func TestEveryCallIsCountedOnce(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.threeRegions()
+		c.register("named", "v1", "eu-west", "pay.example.org:80")
+		tracker := c.withCaller()
+		tracker.Join(client("us", "us-east", "192.0.2.1"), "pay", 0)
+		tracker.Join(client("liar", "eu-west", "10.3.0.9"), "pay", 0)
+		tracker.Join(client("quiet", "", "10.2.0.9"), "pay", 0)
+		tracker.Join(client("typo", "eu-wst", "192.0.2.1"), "pay", 0)
+		time.Sleep(time.Hour)
+		v := c.version()
+
+		failed, late, retired := call("west", v, 2), call("west", v, 10), call("west", v, 100)
+		failed.Success = false
+		late.UnixMs -= (30 * time.Minute).Milliseconds()
+		retired.Variant = "v0"
+		batch := &donav1.StatsBatch{ReporterId: "a", Sequence: 1, Abandoned: []*donav1.CallOutcome{call("west", v, 0)},
+			Calls: []*donav1.CallOutcome{call("west", v, 1000), failed, late, retired, call("named", v, 7), call("east", v, 8), call("gone", v, 9)}}
+		c.send(batch)
+		c.send(batch)
+		for _, name := range []string{"us", "liar", "quiet", "typo", "stranger"} {
+			c.report(name, call("central", v, 0))
+		}
+		c.equal(c.flows(), `orders - unknown - eu-central network unplaced 0/1
+orders eu-central address eu eu-central network inside 0/1
+orders eu-west conflict eu eu-central network inside 0/1
+orders eu-west network eu - unknown unlocated 0/9
+orders eu-west network eu eu-west declared inside 0/7
+orders eu-west network eu eu-west network inside 3/1113
+orders eu-west network eu us-east network crossing 0/8
+orders eu-wst undefined - eu-central network unplaced 0/1
+orders us-east declared - eu-central network unbounded 0/1`)
+
+		c.view(func(tx store.ReadTx) error {
+			warnings, err := presence.Warnings(tx, "pay")
+			for i := range warnings {
+				warnings[i], _, _ = strings.Cut(warnings[i], ":")
+			}
+			c.equal(strings.Join(warnings, "\n"), `caller orders declares no region; its address places it in eu-central
+caller orders declares region eu-west and is routed accordingly, but connects from the networks of us-east
+caller orders declares region eu-wst, which is not defined, so no boundary applies to it`)
+			return err
+		})
+		if alarms := tracker.Alarms(); len(alarms) != 1 || !strings.Contains(alarms[0], "connects from the networks of us-east") {
+			c.t.Errorf("alarms: %q", alarms)
+		}
+	})
+}
+
+func TestRegionIsNotTakenFromALaterRegistration(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.register("x", "v1", "us-east", "10.3.0.1:80")
+		beforeRegions := c.version()
+		c.end("x", session.Goodbye)
+		c.threeRegions()
+		c.withCaller()
+		time.Sleep(time.Minute)
+		c.register("x", "v1", "us-east", "10.3.0.1:80")
+		inUS := c.version()
+		c.register("x", "v1", "eu-west", "10.1.0.1:80")
+		inWest := c.version()
+		c.end("x", session.Expired)
+		silent := call("x", c.version(), 4)
+		silent.LastResort = true
+		_, err := c.plane.Sync(c.t.Context(), &donav1.SyncEndpointsRequest{Source: "kube", Service: "pay", Put: []*donav1.SyncedEndpoint{
+			{Id: "other", Variant: "v1", Region: "us-east", Address: "10.3.0.2:80"},
+			{Id: "x", Variant: "v1", Region: "eu-central", Address: "10.2.0.1:80"},
+		}})
+		c.must(err)
+		c.report("a", call("x", beforeRegions, 1), call("x", inUS, 2), call("x", inWest, 3), silent, call("x", c.version(), 5))
+		c.equal(c.flows(), `orders eu-west network eu - unknown unlocated 0/1
+orders eu-west network eu eu-central network inside 0/5
+orders eu-west network eu eu-west network inside 0/3
+orders eu-west network eu eu-west silent inside 0/4
+orders eu-west network eu us-east network crossing 0/2`)
+	})
+}
+
+func TestCallsByAnEarlierRule(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.withCaller()
+		stale := c.version()
+		before := call("east", stale, 1)
+		time.Sleep(time.Minute)
+		c.threeRegions()
+		time.Sleep(2 * time.Second)
+		during := call("east", stale, 10)
+		time.Sleep(time.Minute)
+		cutOff := call("east", stale, 100)
+		time.Sleep(time.Minute)
+		// Neither an unrelated change nor a later exception excuses those calls.
+		c.setRegion("ap-south", "apac")
+		c.setRegion("ap-south", "")
+		c.setRegion("eu-west", "eu", "10.1.0.0/16", "10.11.0.0/16")
+		c.setPolicy(&donav1.SetServicePolicyRequest{CrossBoundary: new(true)})
+		excepted := c.version()
+		c.report("a", before, during, cutOff, call("east", excepted, 1000))
+		time.Sleep(time.Minute)
+		c.setPolicy(&donav1.SetServicePolicyRequest{CrossBoundary: new(false)})
+		c.report("a", call("east", excepted, 10_000))
+		time.Sleep(30 * time.Second)
+		c.report("a", call("east", excepted, 100_000))
+		c.equal(c.flows(), `orders eu-west network eu us-east network crossing 0/100100
+orders eu-west network eu us-east network exception 0/1000
+orders eu-west network eu us-east network transition 0/10011`)
+		c.equal(c.gaps("pay"), "outdated orders eu-west 30s")
+	})
+}
+
+func TestUncountedCallsAreGaps(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.threeRegions()
+		c.withCaller()
+		c.must(c.plane.SetShared(c.t.Context(), "admin", &donav1.SetSharedServiceRequest{Service: "pay", Consumers: []string{"front"}}))
+		c.send(&donav1.StatsBatch{ReporterId: "a", Sequence: 1, Dropped: 5, Calls: []*donav1.CallOutcome{call("west", c.version(), 3)}})
+		c.equal(c.flows(), "")
+		gap := c.entries(audit.HostChain, "residency.gap")[0]
+		c.equal(gap["reason"]+" "+gap["count"], "dropped,rejected 5,3")
+	})
+}
+
+func TestCallersThatLoseContact(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.threeRegions()
+		first, crash := c.startHost("h1")
+		second, _ := c.startHost("h2")
+		leave := map[string]func(bool){}
+		for _, region := range []string{"closes", "moves", "returns", "vanishes", "fails-over", "stays-behind"} {
+			leave[region] = first.Join(client(region, region, ""), "pay", 0)
+			c.report(region)
+		}
+		time.Sleep(time.Minute)
+		held := c.version()
+		leave["closes"](true)
+		for _, name := range []string{"moves", "returns", "vanishes"} {
+			leave[name](false)
+		}
+		time.Sleep(3 * time.Second)
+		second.Join(client("moves", "moves", ""), "pay", held)
+		time.Sleep(20 * time.Second)
+		c.setRegion("ap-south", "apac")
+		time.Sleep(time.Minute)
+		second.Join(client("returns", "returns", ""), "pay", held)
+		crash()
+		time.Sleep(7 * time.Second)
+		second.Join(client("fails-over", "fails-over", ""), "pay", c.version())
+		time.Sleep(time.Minute)
+		c.equal(c.gaps(audit.HostChain), `disconnected orders returns 10s
+disconnected orders stays-behind 10s
+disconnected orders vanishes 10s
+outdated orders returns 60s
+reconnected orders returns 80s`)
+
+		time.Sleep(25 * time.Hour)
+		c.view(func(tx store.ReadTx) error {
+			for name, want := range map[string]bool{"closes": false, "vanishes": false, "stays-behind": false, "returns": true} {
+				if _, found, err := presence.Lookup(tx, "orders/"+name); found != want {
+					c.t.Errorf("%s is remembered: %v, %v", name, found, err)
+				}
+			}
+			return nil
+		})
+	})
+}
+
+func TestCallersThatReportNothing(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.threeRegions()
+		tracker := c.withCaller()
+		c.report("a")
+		tracker.Join(client("brief", "eu-central", ""), "pay", 0)(true)
+		tracker.Join(presence.Client{Origin: presence.Origin{Region: "us-east"}}, "pay", 0)
+		tracker.Join(presence.Client{Kind: presence.XDS, Service: "front", Origin: presence.Origin{Region: "eu-west"}}, "pay", 0)(true)
+		tracker.Join(presence.Client{Kind: presence.Ingress, Service: "edge"}, "", 0)
+		c.update(func(tx store.Tx) error {
+			if err := store.Save(tx, "host/old", &statev1.HostRecord{Id: "old"}); err != nil {
+				return err
+			}
+			return tx.IndexPut("host", "old", uint64(tx.Now().UnixMilli()))
+		})
+		time.Sleep(5 * time.Second)
+		c.equal(strings.Join(tracker.Alarms(), "\n"), "host old ignores regions, so its callers are not kept inside their boundaries: upgrade or stop it")
+		time.Sleep(time.Minute)
+		c.equal(c.gaps(audit.HostChain), `no_reports - us-east 0s
+no_reports orders eu-central 0s
+older_host - - 0s
+xds front eu-west 0s`)
+	})
+}
