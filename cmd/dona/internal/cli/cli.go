@@ -36,6 +36,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/plugincmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/poolcmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/proxycmd"
+	"github.com/dodona-project/dodona/cmd/dona/internal/command/regioncmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/registercmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/releasecmd"
 	"github.com/dodona-project/dodona/cmd/dona/internal/command/rolloutcmd"
@@ -82,7 +83,7 @@ func run(ctx context.Context, a *cliapp.App, args []string) int {
 func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
 	root := cliapp.Group("dona", "Release each new version to a share of your traffic first, and roll it back if it is worse",
 		attestcmd.Command(a), comparecmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
-		registercmd.RunCommand(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
+		registercmd.RunCommand(a), regioncmd.Command(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
 	root.AddCommand(slices.Concat(
 		applycmd.Commands(a, rolloutcmd.Watch), democmd.Commands(a), flagcmd.Commands(a), releasecmd.Commands(a),
 		rolloutcmd.Commands(a), servicecmd.Commands(a), tokencmd.Commands(a))...)

@@ -151,6 +151,8 @@ func argumentCompleter(a *cliapp.App, name string) completer {
 		return upstreamNames(a)
 	case "ROUTING":
 		return routingNames(a)
+	case "REGION":
+		return regionNames(a)
 	}
 	return nil
 }
@@ -169,6 +171,8 @@ func flagCompleter(a *cliapp.App, command, name string) completer {
 		return upstreamNames(a)
 	case name == "routing":
 		return routingNames(a)
+	case name == "caller-region":
+		return regionNames(a)
 	case name == "state":
 		return func(*cobra.Command, []string) []string {
 			return []string{"new", "available", "suspect", "unhealthy", "extracted", "expired"}
@@ -275,6 +279,16 @@ func pluginNames(a *cliapp.App, kind, extra string) completer {
 			words = append(words, extra)
 		}
 		return words
+	})
+}
+
+func regionNames(a *cliapp.App) completer {
+	return fromHost(a, func(c *cliapp.Conn) (names []string) {
+		reply, _ := cliapp.Call(c, "regions", donav1.NewRegionsClient(c.GRPC).ListRegions, &donav1.ListRegionsRequest{})
+		for _, r := range reply.GetRegions() {
+			names = append(names, r.GetName())
+		}
+		return names
 	})
 }
 

@@ -23,6 +23,7 @@ import (
 type fakeHost struct {
 	donav1.UnimplementedControlPlaneServer
 	donav1.UnimplementedHostAdminServer
+	donav1.UnimplementedInsightsServer
 	controlplanev1.UnimplementedPoolAdminServer
 
 	address string
@@ -59,6 +60,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 	f.server = server
 	donav1.RegisterControlPlaneServer(server, f)
 	donav1.RegisterHostAdminServer(server, f)
+	donav1.RegisterInsightsServer(server, f)
 	controlplanev1.RegisterPoolAdminServer(server, f)
 	done := make(chan struct{})
 	go func() {
@@ -203,6 +205,11 @@ func (f *fakeHost) SetServicePolicy(_ context.Context, r *donav1.SetServicePolic
 		p.Probe, p.ProbeConfig = r.GetProbe(), r.GetProbeConfig()
 	}
 	return &donav1.Empty{}, nil
+}
+
+// Explain ignores caller_region, as a host of 0.8.0 does.
+func (f *fakeHost) Explain(context.Context, *donav1.ExplainRequest) (*donav1.ExplainReply, error) {
+	return &donav1.ExplainReply{Version: f.version, Decision: "only_variant"}, nil
 }
 
 func (f *fakeHost) StartRollout(_ context.Context, r *donav1.StartRolloutRequest) (*donav1.Empty, error) {

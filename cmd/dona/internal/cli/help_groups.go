@@ -11,7 +11,7 @@ var commandGroups = map[string][]helpGroup{
 		{"Release", "run proxy rollout compare status ui setup ship exec register demo"},
 		{"Feature flags", "flag segment explain bucket"},
 		{"Proxy pools", "pool"},
-		{"Configure services", "apply diff validate export policy ingress share xds services service"},
+		{"Configure services", "apply diff validate export policy region ingress share xds services service"},
 		{"Operate", "store plugin token svid whoami attest completion version help"},
 		{"Build records", "artifact release deploy"},
 	},
@@ -97,6 +97,11 @@ var flagGroups = map[string][]helpGroup{
 		{"Values", "type default no-default define undefine"},
 		{"Targeting", "match no-match require no-require server-only"},
 		{"Ownership and history", "description owner reason expected-version"},
+	},
+	"dona policy set": {
+		{"Data residency", "region rule-id clear-residency cross-boundary audit-per-batch"},
+		{"Load balancing and health", "strategy strategy-config probe probe-config last-resort upstream-timeout"},
+		{"Rollouts", "hold-new-variants reporter"},
 	},
 	"dona pool serve": {
 		{"Clients", "listen socks-listen auth allow-anonymous allow-ports"},

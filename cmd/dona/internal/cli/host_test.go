@@ -30,6 +30,9 @@ func TestAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/host") }
 // The store's script counts and corrupts archive files, so it needs its own host.
 func TestStoreAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/store") }
 
+// Regions apply to every service, so their script needs its own host too.
+func TestRegionsAgainstTheHost(t *testing.T) { runHostScripts(t, "testdata/regions") }
+
 func runHostScripts(t *testing.T, dir string) {
 	systest.Long(t)
 	s := systest.New(t, systest.Programs(t))

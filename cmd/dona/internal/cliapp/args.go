@@ -69,7 +69,7 @@ func CheckArg(name, value string) error {
 	switch name {
 	case "SERVICE":
 		err = limits.Service(value)
-	case "FLAG", "SEGMENT", "VARIANT", "UPSTREAM", "ROUTING":
+	case "FLAG", "SEGMENT", "VARIANT", "UPSTREAM", "ROUTING", "REGION":
 		err = limits.Name(value)
 	case "PROXY":
 		err = limits.ID(value)

@@ -215,6 +215,8 @@ var flagOfField = map[string]string{
 	"analysis[].when":                  "when",
 	"analysis[].advisory":              "advisory",
 	"analysis[].query":                 "query",
+	"networks":                         "network",
+	"networks[]":                       "network",
 	"routes[].name":                    "route",
 	"routes[].method":                  "route",
 	"routes[].path_prefix":             "route",

@@ -236,10 +236,11 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	if residency.GetRuleId() != "" {
 		regions += " (rule " + Clean(residency.GetRuleId()) + ")"
 	}
-	out := []string{
-		line("residency", regions),
-		line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())),
+	out := []string{line("residency", regions)}
+	if p.GetCrossBoundary() {
+		out = append(out, line("boundary", "exempt: callers inside a boundary may use endpoints outside it"))
 	}
+	out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))
 	if plan := reply.GetConfig().GetPlan(); plan != nil || reply.GetPlanNote() != "" {
 		text := "none yet"
 		if plan != nil {

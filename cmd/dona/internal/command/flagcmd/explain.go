@@ -23,6 +23,8 @@ type explainFlags struct {
 	zone    string
 	attrs   []string
 	regions []string
+
+	callerRegion string
 }
 
 func explainCommand(a *cliapp.App) *cobra.Command {
@@ -31,17 +33,25 @@ func explainCommand(a *cliapp.App) *cobra.Command {
 		Use:   "explain SERVICE",
 		Short: "Show how a request would be routed, stage by stage",
 		Example: `  dona explain checkout --unit user-42 --attr country=CH --attr age:int=30 --region eu-west
-  dona explain checkout --attr groups=beta --attr groups=staff --attr 'org:json={"plan": "pro"}'`,
+  dona explain checkout --attr groups=beta --attr groups=staff --attr 'org:json={"plan": "pro"}'
+  dona explain checkout --caller-region eu-west`,
 		Long: `The command runs the SDK's routing code locally on the current snapshot. Nothing is
 counted or reported. Value flags follow the decision; --flag shows one flag only. To test
-a scheduled rule, pass --attr @now=2026-06-01.`,
+a scheduled rule, pass --attr @now=2026-06-01.
+
+Without --caller-region, the caller is in no boundary. With it, the host makes the decision.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			request, err := f.request()
+			if cmd.Flags().Changed("caller-region") {
+				if err := limits.Name(f.callerRegion); err != nil {
+					return cliapp.Usagef("--caller-region %v", err)
+				}
+			}
+			request, forCaller, err := f.requests(args[0])
 			if err != nil {
 				return err
 			}
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return explain(a, c, args[0], f.flag, f.zone, request) })
+			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return explain(a, c, args[0], f.flag, f.zone, request, forCaller) })
 		},
 	}
 	fl := cmd.Flags()
@@ -50,30 +60,40 @@ a scheduled rule, pass --attr @now=2026-06-01.`,
 	fl.StringArrayVar(&f.attrs, "attr", nil, "targeting attribute, as NAME=VALUE for a string, or NAME:TYPE=VALUE for int, float, bool or json; repeat a name for a list")
 	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve this request; repeatable")
 	fl.StringVar(&f.zone, "zone", "", "zone of the caller, to show that zone's plan")
+	fl.StringVar(&f.callerRegion, "caller-region", "", "region of the caller, to apply that region's boundary; cannot be combined with --zone")
 	return cmd
 }
 
-func (f *explainFlags) request() (decide.Request, error) {
-	request := decide.Request{Unit: f.unit, Regions: f.regions}
+// requests returns the request to explain and, with --caller-region, the same for the host.
+func (f *explainFlags) requests(service string) (request decide.Request, forCaller *donav1.ExplainRequest, err error) {
+	request = decide.Request{Unit: f.unit, Regions: f.regions}
 	if err := limits.OptionalName(f.zone); err != nil {
-		return request, cliapp.Usagef("--zone %v", err)
+		return request, nil, cliapp.Usagef("--zone %v", err)
+	}
+	if f.zone != "" && f.callerRegion != "" {
+		return request, nil, cliapp.Usagef("--caller-region cannot be combined with --zone")
 	}
 	values := map[string][]any{}
 	for _, text := range f.attrs {
 		name, value, err := parseAttribute(text)
 		if err != nil {
-			return request, err
+			return request, nil, err
 		}
 		values[name] = append(values[name], value)
 	}
+	attributes := map[string]any{}
 	for name, list := range values {
 		var value any = list
 		if len(list) == 1 {
 			value = list[0]
 		}
+		attributes[name] = value
 		request.Attributes = append(request.Attributes, decide.Any(name, value))
 	}
-	return request, nil
+	if f.callerRegion != "" {
+		forCaller, err = f.callerRequest(service, attributes)
+	}
+	return request, forCaller, err
 }
 
 func parseAttribute(text string) (name string, value any, err error) {
@@ -106,7 +126,7 @@ func parseAttribute(text string) (name string, value any, err error) {
 	return name, value, nil
 }
 
-func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request decide.Request) error {
+func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request decide.Request, forCaller *donav1.ExplainRequest) error {
 	reply, err := c.Status(service)
 	if err != nil {
 		return err
@@ -128,8 +148,14 @@ func explain(a *cliapp.App, c *cliapp.Conn, service, flag, zone string, request 
 		}
 		return a.PrintResult(explained, a.Style().Stage(explained.stage())...)
 	}
-	trace := program.Explain(request)
+	trace, boundary := program.Explain(request), ""
+	if forCaller != nil && !trace.FlagsOnly { // flags have the same values in every boundary
+		if trace, boundary, err = explainForCaller(c, forCaller); err != nil {
+			return err
+		}
+	}
 	out := traceJSON(trace)
+	out.Boundary = boundary
 	if out.Values, err = explainValueFlags(program, reply.GetConfig().GetFlags(), request); err != nil {
 		return err
 	}
@@ -157,6 +183,7 @@ type endpointJSON struct {
 type decisionJSON struct {
 	Service  string        `json:"service"`
 	Version  uint64        `json:"version"`
+	Boundary string        `json:"boundary,omitempty"`
 	Stages   []stageJSON   `json:"stages"`
 	Decision string        `json:"decision"`
 	Reason   string        `json:"reason,omitempty"`

@@ -54,7 +54,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Sites, "sites", "", "`FILE` with more host names, each optionally followed by its service; reloaded on change")
 	fs.StringArrayVar(&f.joins, "join", nil, "also listen as `SERVICE=ADDR`, which dona-kube adds to the Kubernetes Service during a canary; repeatable")
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
-	fs.StringVar(&f.region, "region", "", "region that the proxy runs in")
+	fs.StringVar(&f.region, "region", "", "region that the proxy runs in, for boundaries and sharing rules")
 	fs.StringVar(&f.zone, "zone", "", "zone that the proxy runs in, for strategies such as same-zone (default $DONA_ZONE)")
 	fs.StringVar(&f.cacheDir, "cache-dir", "", "directory for the last routing configuration, to start while no host is reachable")
 	fs.StringVar(&f.cert, "tls-cert", "", "PEM certificate chain for the listener; reloaded on change")

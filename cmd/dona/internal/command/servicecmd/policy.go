@@ -32,6 +32,7 @@ type policyFlags struct {
 	probe, probeConfig       string
 	clear, hold              bool
 	perBatch, lastResort     bool
+	crossBoundary            bool
 	upstreamTimeout          time.Duration
 }
 
@@ -49,7 +50,8 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --last-resort=false
   dona policy set checkout --upstream-timeout 60s
   dona policy set checkout --reporter edge,shop
-  dona policy set checkout --clear-residency`,
+  dona policy set checkout --clear-residency
+  dona policy set rates --cross-boundary`,
 		Long: `Changing the strategy or the probe clears its configuration.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -80,6 +82,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 	fl.StringSliceVar(&f.regions, "region", nil, "regions allowed to serve; repeatable; replaces the current list")
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
+	fl.BoolVar(&f.crossBoundary, "cross-boundary", false, "let callers inside a boundary use this service's endpoints outside it; audited, and requires the admin role")
 	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
 	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
 	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
@@ -102,6 +105,7 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 	request := &donav1.SetServicePolicyRequest{
 		Service: service, Strategy: f.strategy, Probe: f.probe, ClearResidency: f.clear,
 		AuditPerBatch: ifSet("audit-per-batch", &f.perBatch), LastResort: ifSet("last-resort", &f.lastResort), HoldNewVariants: ifSet("hold-new-variants", &f.hold),
+		CrossBoundary: ifSet("cross-boundary", &f.crossBoundary),
 	}
 	if d := f.upstreamTimeout; d < 0 || d > upstreamtimeout.Max || d%time.Millisecond != 0 {
 		return nil, cliapp.Usagef("--upstream-timeout must be between 0 and %s, in whole milliseconds, got %s", upstreamtimeout.Max, d)
@@ -120,7 +124,7 @@ func (f *policyFlags) request(a *cliapp.App, service string, flags *pflag.FlagSe
 	case f.clear && len(f.regions) > 0:
 		return nil, cliapp.Usagef("--clear-residency cannot be combined with --region")
 	case len(f.regions)+len(f.reporters) == 0 && !f.clear && request.UpstreamTimeoutMs == nil &&
-		cmp.Or(request.AuditPerBatch, request.LastResort, request.HoldNewVariants) == nil && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
+		cmp.Or(request.AuditPerBatch, request.LastResort, request.HoldNewVariants, request.CrossBoundary) == nil && f.rule+f.strategy+f.strategyConfig+f.probe+f.probeConfig == "":
 		return nil, cliapp.Usagef("nothing to change; see dona policy set --help")
 	}
 	if f.rule != "" && len(f.regions) == 0 {
@@ -183,6 +187,7 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 		"--reporter":          len(applied.GetReporters()) > 0 && len(policy.GetReporters()) == 0,
 		"--hold-new-variants": applied.GetHoldNewVariants() && !policy.GetHoldNewVariants(),
 		"--audit-per-batch":   applied.GetAuditPerBatch() && !policy.GetAuditPerBatch(),
+		"--cross-boundary":    applied.CrossBoundary != nil && applied.GetCrossBoundary() != policy.GetCrossBoundary(),
 	} {
 		if missing {
 			ignored = append(ignored, flag)

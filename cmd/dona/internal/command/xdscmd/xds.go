@@ -68,7 +68,7 @@ For a host without mTLS, use --plaintext instead. This command does not contact 
 	cmd.Flags().StringVar(&socket, "socket", "", "socket path of dona svid agent")
 	cmd.Flags().BoolVar(&plaintext, "plaintext", false, "connect directly to --host, without TLS")
 	cmd.Flags().StringVar(&caller, "caller", "", "calling service, for sharing rules (default: the agent's identity)")
-	cmd.Flags().StringVar(&region, "region", "", "caller's region, for sharing rules")
+	cmd.Flags().StringVar(&region, "region", "", "caller's region, for boundaries and sharing rules")
 	cmd.Flags().StringVar(&zone, "zone", "", "caller's zone, for strategies such as same-zone")
 	return cmd
 }
