@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	regiontable "github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -19,24 +21,84 @@ func addImpact(c *donav1.SettingChange, format string, args ...any) {
 	c.Impact = append(c.Impact, fmt.Sprintf(format, args...))
 }
 
+// previewResidency adds the impact of a changed residency policy or exception from boundaries.
 func (p *plan) previewResidency(ctx context.Context) error {
-	c := p.change("policy.residency")
-	if c == nil {
+	residency, exception := p.change("policy.residency"), p.change("policy.cross_boundary")
+	if residency == nil && exception == nil {
 		return nil
 	}
 	var snapshot *service.Snapshot
+	var table *regiontable.Table
 	if err := p.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		snapshot, err = p.Plane.Build(tx, p.doc.service, nil)
+		if snapshot, err = p.Plane.Build(tx, p.doc.service, nil); err != nil {
+			return err
+		}
+		table, err = regiontable.Load(tx)
 		return err
 	}); err != nil {
 		return err
 	}
+	next := proto.CloneOf(p.base.policy)
+	if residency != nil {
+		next.Residency = p.doc.residency
+		p.previewRegions(residency, snapshot.Config.Endpoints)
+	}
+	if exception != nil {
+		next.CrossBoundary = p.doc.crossBoundary != nil && *p.doc.crossBoundary
+		previewException(exception, table, next, snapshot.Config.Endpoints)
+	}
+	for _, boundary := range table.Boundaries() {
+		serves := func(policy *donav1.ServicePolicy) bool {
+			return slices.ContainsFunc(snapshot.Config.Endpoints, func(e *donav1.Endpoint) bool {
+				reachable := policy.CrossBoundary || table.BoundaryOf(e.Region) == boundary
+				return reachable && e.LbWeight > 0 && allows(policy.Residency, e)
+			})
+		}
+		if serves(p.base.policy) && !serves(next) {
+			addImpact(cmp.Or(exception, residency), "leaves the callers inside boundary %s without an endpoint", boundary)
+		}
+	}
+	return nil
+}
+
+func allows(r *donav1.ResidencyPolicy, e *donav1.Endpoint) bool {
+	return r == nil || slices.Contains(r.AllowedRegions, e.Region)
+}
+
+func endpointLabel(e *donav1.Endpoint) string {
+	return fmt.Sprintf("%s (%s, region %q)", e.Id, e.Variant, e.Region)
+}
+
+// previewException lists the endpoints that each boundary's callers gain or lose with cross_boundary.
+func previewException(c *donav1.SettingChange, table *regiontable.Table, next *donav1.ServicePolicy, endpoints []*donav1.Endpoint) {
+	if len(table.Boundaries()) == 0 {
+		addImpact(c, "has no effect until a region has a boundary")
+	}
+	for _, boundary := range table.Boundaries() {
+		var outside []string
+		for _, e := range endpoints {
+			if allows(next.Residency, e) && table.BoundaryOf(e.Region) != boundary {
+				outside = append(outside, endpointLabel(e))
+			}
+		}
+		switch {
+		case len(outside) == 0:
+			addImpact(c, "no endpoint is outside boundary %s now", boundary)
+		case next.CrossBoundary:
+			addImpact(c, "lets calls leave boundary %s, to %s", boundary, summarize(outside))
+		default:
+			addImpact(c, "keeps calls inside boundary %s, away from %s", boundary, summarize(outside))
+		}
+	}
+}
+
+// previewRegions lists the endpoints that a new residency policy excludes or admits.
+func (p *plan) previewRegions(c *donav1.SettingChange, endpoints []*donav1.Endpoint) {
 	var excluded, admitted []string
 	loses, remaining := map[string]bool{}, map[string]uint32{}
-	for _, e := range snapshot.Config.Endpoints {
-		allowedBy := func(r *donav1.ResidencyPolicy) bool { return r == nil || slices.Contains(r.AllowedRegions, e.Region) }
-		before, after := allowedBy(p.base.policy.Residency), allowedBy(p.doc.residency)
-		label := fmt.Sprintf("%s (%s, region %q)", e.Id, e.Variant, e.Region)
+	for _, e := range endpoints {
+		before, after := allows(p.base.policy.Residency, e), allows(p.doc.residency, e)
+		label := endpointLabel(e)
 		switch {
 		case before && !after:
 			excluded, c.ExcludedEndpoints, loses[e.Variant] = append(excluded, label), append(c.ExcludedEndpoints, e.Id), true
@@ -47,7 +109,7 @@ func (p *plan) previewResidency(ctx context.Context) error {
 			remaining[e.Variant] += e.LbWeight
 		}
 	}
-	if total := len(snapshot.Config.Endpoints); len(excluded) > 0 {
+	if total := len(endpoints); len(excluded) > 0 {
 		addImpact(c, "excludes %d of %d endpoints: %s", len(excluded), total, summarize(excluded))
 	} else {
 		addImpact(c, "excludes no endpoints")
@@ -60,7 +122,6 @@ func (p *plan) previewResidency(ctx context.Context) error {
 			addImpact(c, "leaves variant %s without an eligible endpoint", variant)
 		}
 	}
-	return nil
 }
 
 // previewFlag counts the buckets whose result changes. Either flag may be nil. The host

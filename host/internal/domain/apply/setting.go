@@ -94,6 +94,9 @@ func (s *spec) policySettings() settings {
 	if s.residency != nil {
 		add("residency", residencyCodec(s.residency), &request{Residency: s.residency}, &request{ClearResidency: true})
 	}
+	if s.crossBoundary != nil {
+		add("cross_boundary", boolean(s.crossBoundary), &request{CrossBoundary: s.crossBoundary}, &request{CrossBoundary: new(false)})
+	}
 	if p := s.strategy; p != nil {
 		add("strategy", pluginCodec(p), &request{Strategy: p.name, StrategyConfig: p.config}, &request{Strategy: defaultStrategy})
 	}

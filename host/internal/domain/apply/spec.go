@@ -24,6 +24,7 @@ type spec struct {
 	service, variant, from string
 
 	residency           *donav1.ResidencyPolicy
+	crossBoundary       *bool
 	strategy, probe     *plugin
 	hold, auditPerBatch *bool
 	reporters           *[]string
@@ -66,6 +67,7 @@ func (s *spec) codec() codec {
 		{"from", text(&s.from, limits.Name), "The variant that `variant` replaces. Required only while several variants serve without weights."},
 		{"policy", object([]field{
 			{"residency", optional(&s.residency, residencyCodec).with(notNull), "Restricts traffic to the endpoints in some regions. Requires the admin role. Default: any region."},
+			{"cross_boundary", optional(&s.crossBoundary, boolean), "Lets callers inside a boundary use this service's endpoints outside it. Setting or removing it requires the admin role."},
 			{"strategy", optional(&s.strategy, pluginCodec), "The load-balancing plugin: its name, or a mapping with `plugin` and `config`. The name `default` resets it. Default: `least-connections`."},
 			{"probe", optional(&s.probe, pluginCodec), "The plugin with which the hosts check the health of each endpoint: its name, or a mapping with `plugin` and `config`. The name `none` removes it."},
 			{"hold_new_variants", optional(&s.hold, boolean), "Gives a new variant no traffic until a rollout, a weight or a flag selects it. `rollout.auto` requires it. Default: `true` if the file has a `rollout` section, otherwise `false`."},

@@ -61,6 +61,9 @@ func (s *state) spec() *spec {
 	out, p := newSpec(), s.policy
 	out.service, out.variant = s.service, s.traffic.desired()
 	out.residency, out.ingress, out.sharing, out.rollout = p.Residency, s.ingress, s.sharing, s.template
+	if p.CrossBoundary {
+		out.crossBoundary = &p.CrossBoundary
+	}
 	if p.Strategy != "" || p.StrategyConfig != nil {
 		out.strategy = &plugin{cmp.Or(p.Strategy, defaultStrategy), p.StrategyConfig}
 	}
