@@ -38,8 +38,8 @@ type Request struct {
 	IngressRegions []string
 	// Tried lists the IDs of endpoints to skip, usually because an attempt on them failed.
 	Tried []string
-	// ID identifies the request in audit events, which are then not aggregated. At most 128
-	// bytes.
+	// ID is sent to the host with a decision under a region limit, which the client then reports
+	// separately. The host discards it, so it appears in no audit entry. At most 128 bytes.
 	ID string
 }
 

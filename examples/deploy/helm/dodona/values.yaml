@@ -104,6 +104,8 @@ proxy:
   trustedProxies: []
   # Recommended, because nginx does not compress the response to a request with a Via header:
   #   args: [--no-via]
+  # To keep its calls inside a boundary, add its region to args, such as --region=eu-west.
+  # docs/guides/residency.md shows how to take the region from the node's label.
   # The service name in its identity, for sharing rules.
   caller: dona-proxy
   service: {type: ClusterIP, annotations: {}}
