@@ -1,0 +1,164 @@
+//go:build linux
+
+// Package boundaries tests data residency through several services: a proxy calls front, which
+// calls orders, which calls pay, in three regions. Each region is a loopback network. The servers'
+// own logs show where each call ran, and the attestation is compared with them.
+package boundaries
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest/shell"
+	"github.com/dodona-project/dodona/internal/systest"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+func TestMain(m *testing.M) { shell.Main(m) }
+
+const (
+	euWest    = "eu-west"
+	euCentral = "eu-central"
+	usEast    = "us-east"
+)
+
+var (
+	regions = []string{euWest, euCentral, usEast}
+	chain   = []string{"front", "orders", "pay"}
+)
+
+func inEU(region string) bool { return strings.HasPrefix(region, "eu-") }
+
+// network returns the first two bytes of a region's addresses.
+func network(region string) string { return fmt.Sprint("127.", slices.Index(regions, region)+1) }
+
+// A shop is two hosts with mTLS on Redis, and the application.
+type shop struct {
+	*shell.Sandbox
+	cluster    *systest.Cluster
+	log        *serverLog
+	uplinks    map[string]*uplink // by region
+	identities map[string]string  // directories, by service
+	instances  []*instance
+	edges      map[string]*edge // by region
+}
+
+// newCluster starts only the hosts.
+func newCluster(t *testing.T) *shop {
+	s := &shop{
+		Sandbox: shell.New(t, "redis-server"), log: &serverLog{},
+		uplinks: map[string]*uplink{}, identities: map[string]string{}, edges: map[string]*edge{},
+	}
+	s.cluster = s.StartCluster("", "a", "b")
+	s.Export("DONA_HOST="+s.hosts(), "DONA_IDENTITY="+s.cluster.Admin)
+	for _, region := range regions {
+		s.uplinks[region] = &uplink{}
+	}
+	return s
+}
+
+// newShop starts v1 of every service in every region, and a proxy in eu-west and in us-east.
+// No region is defined yet.
+func newShop(t *testing.T) *shop {
+	s := newCluster(t)
+	for _, service := range slices.Backward(chain) {
+		s.deploy(service, "v1", regions...)
+	}
+	s.startEdge(euWest)
+	s.startEdge(usEast)
+	return s
+}
+
+// newBoundedShop is newShop with the boundary eu, and with customers at both proxies.
+func newBoundedShop(t *testing.T) *shop {
+	s := newShop(t)
+	s.defineRegions()
+	s.openForOrders()
+	return s
+}
+
+// defineRegions has all of the shop's configuration for residency.
+func (s *shop) defineRegions() {
+	s.dona("region set eu-west --boundary eu --network 127.1.0.0/16")
+	s.dona("region set eu-central --boundary eu --network 127.2.0.0/16")
+	s.dona("region set us-east --network 127.3.0.0/16")
+	s.awaitSnapshots()
+}
+
+func (s *shop) hosts() string { return s.cluster.Hosts[0].GRPC + "," + s.cluster.Hosts[1].GRPC }
+
+// dona runs an idempotent command as the operator.
+func (s *shop) dona(command string, args ...string) string {
+	s.Helper()
+	return string(s.cluster.MustDona(command, args...))
+}
+
+func (s *shop) identity(service string) string {
+	if s.identities[service] == "" {
+		s.identities[service] = s.cluster.Enroll(service, "svc/"+service)
+	}
+	return s.identities[service]
+}
+
+// stage names the next part of a test in its log and in the servers' logs.
+func (s *shop) stage(name string) {
+	s.Helper()
+	s.Log(name)
+	s.log.begin(name)
+}
+
+// awaitSnapshots waits until every connected caller routes by the current snapshots.
+func (s *shop) awaitSnapshots() {
+	s.Helper()
+	systest.Eventually(s, func() error {
+		for _, host := range s.cluster.Hosts {
+			if host.PID() == 0 {
+				continue
+			}
+			if err := s.checkSnapshots(donav1.NewControlPlaneClient(host.Conn)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (s *shop) checkSnapshots(host donav1.ControlPlaneClient) error {
+	list, err := host.ListServices(s.Context(), &donav1.ListServicesRequest{})
+	for _, service := range list.GetServices() {
+		status, err := host.GetStatus(s.Context(), &donav1.GetStatusRequest{Service: service})
+		if err != nil {
+			return err
+		}
+		if w := status.Watchers; w.GetOnCurrentVersion() != w.GetConnected() {
+			return fmt.Errorf("the watchers of %s are behind: %v", service, w)
+		}
+		for _, i := range s.instances {
+			if i.calls == service && i.isBehind(status.Config.Version) {
+				return fmt.Errorf("%s does not have version %d of %s", i.id, status.Config.Version, service)
+			}
+		}
+	}
+	return err
+}
+
+// disconnect cuts a region's instances and its proxy off from the hosts. They still reach each other.
+func (s *shop) disconnect(region string) { s.setDisconnected(region, true) }
+
+func (s *shop) reconnect(region string) { s.setDisconnected(region, false) }
+
+func (s *shop) setDisconnected(region string, cut bool) {
+	s.uplinks[region].setCut(cut)
+	if e := s.edges[region]; e != nil {
+		setCut(e.link, cut)
+	}
+}
+
+func setCut(link *systest.Link, cut bool) {
+	for _, relay := range link.GRPC {
+		relay.Impair(systest.Impairment{Reset: cut}, systest.Impairment{Reset: cut})
+		relay.Disconnect()
+	}
+}
