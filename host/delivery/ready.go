@@ -10,6 +10,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/planner"
 	"github.com/dodona-project/dodona/host/internal/domain/processes"
 	"github.com/dodona-project/dodona/host/store"
@@ -27,11 +28,15 @@ func (c *Controller) missing(tx store.ReadTx, d *statev1.DeploymentState) ([]str
 			d.GetVariant(), n, d.GetSpec().GetReleaseId())}, err
 	}
 	if d.GetSpec().GetStrategy() == canary {
-		return nil, nil // its rollout waits for capacity and for the plan
+		return nil, nil // its rollout waits for capacity, for the plan and for boundaries
 	}
 	excluded, err := planner.LoadExclusion(tx, c.o.Plane, d.GetService(), d.GetVariant())
 	if err != nil || excluded != "" {
 		return []string{excluded}, err
+	}
+	covered, err := coverage.Load(tx, c.o.Plane, d.GetService())
+	if lacking := covered.Lacking(d.GetVariant(), covered.Routed()...); err != nil || len(lacking) > 0 {
+		return []string{fmt.Sprintf("no endpoint of %s in %s", d.GetVariant(), coverage.Name(lacking))}, err
 	}
 	return c.missingCapacity(tx, d)
 }

@@ -54,7 +54,8 @@ func (s State) capacityCheck(e Evidence) (c Check, short bool) {
 		}
 		step++
 	}
-	need := s.Plan.endpointsFor(step, e.fleet.StableEndpoints)
+	// The callers in a boundary without the canary add nothing to its load.
+	need := s.Plan.endpointsFor(step, e.fleet.StableEndpoints-e.fleet.StableWithoutCanary)
 	c = Check{Name: capacityName, Provider: verdict.Provider, Value: float64(e.Endpoints), HasValue: true, Bound: fmt.Sprintf("at least %d endpoints", need)}
 	if s.capacity.expired || !s.Plan.requiresCapacity() && s.capacity.elapsed >= min(s.Plan.duration(s.Step), maxCapacityWait) {
 		c = c.with(Pass, "continuing with %d of %d endpoints, because no more arrived", e.Endpoints, need)

@@ -352,15 +352,18 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 			return nil, err
 		}
 	}
+	if s.evidence.fleet, err = c.variants.LoadFleet(tx, service, s.record, s.state.Plan.rules()); err != nil {
+		return nil, err
+	}
 	if s.state.inStep() {
 		traffic, err := calls.LoadTraffic(tx, service, s.record, s.counts, c.o.WallClock())
+		if err == nil && s.evidence.fleet.Bounded {
+			err = calls.LoadAlike(tx, service, s.record, &traffic, c.o.WallClock())
+		}
 		if err != nil {
 			return nil, err
 		}
 		s.evidence.Traffic = trafficOf(traffic)
-	}
-	if s.evidence.fleet, err = c.variants.LoadFleet(tx, service, s.record, s.state.Plan.rules()); err != nil {
-		return nil, err
 	}
 	s.evidence.Endpoints, err = c.o.Service.LegalEndpoints(tx, service, s.state.Plan.Canary)
 	e, traffic := &s.evidence, s.evidence.traffic()
@@ -395,12 +398,13 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	if err := c.recordStep(tx, service, s, d); err != nil {
 		return nil, err
 	}
-	if err := c.o.Service.PutWeights(tx, service, split(d.Next), d.Next.ID); err != nil {
+	weights, err := c.putSplit(tx, service, d.Next)
+	if err != nil {
 		return nil, err
 	}
 	if d.Next.lastResort != "" && !d.Next.Phase.Live() && d.Event != Replaced {
 		next.FallbackVariant = ""
-		if err := c.o.Service.Quarantine(tx, service, d.Next.lastResort, d.Next.ID, "deferred rollback completed"); err != nil {
+		if err := c.quarantineFallback(tx, service, d.Next, weights); err != nil {
 			return nil, err
 		}
 	}
@@ -438,7 +442,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 				return nil, err
 			}
 		}
-		if err := cmp.Or(tx.Delete(calls.OpenKey(service)), calls.FinishComparison(tx, service, next, c.o.WallClock())); err != nil {
+		if err := cmp.Or(tx.Delete(calls.OpenKey(service)), calls.DeleteAlike(tx, service), calls.FinishComparison(tx, service, next, c.o.WallClock())); err != nil {
 			return nil, err
 		}
 	} else if !s.state.Phase.Live() { // a deferred rollback after promotion

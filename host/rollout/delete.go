@@ -1,6 +1,8 @@
 package rollout
 
 import (
+	"cmp"
+
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/variants"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
@@ -40,5 +42,5 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 	if err := trimHistory(tx, service, 0); err != nil {
 		return err
 	}
-	return calls.DeleteWindows(tx, service)
+	return cmp.Or(calls.DeleteAlike(tx, service), calls.DeleteWindows(tx, service))
 }

@@ -79,6 +79,11 @@ func (d *Decision) promote(s State, e Evidence, now time.Time, reason string) {
 		d.Refused = e.fleet.CanaryExcluded
 		return
 	}
+	takesAll := e.Op == PromoteAll || s.nextTakesAll()
+	if takesAll && len(e.fleet.WithoutCanary) > 0 {
+		d.Refused = s.describeLacking(e) + ": start it there first"
+		return
+	}
 	d.Missing = missing(d.Checks, e)
 	d.Verified = s.inStep() && s.timeLeft() == 0 && s.measuredToEnd(e.Results) && len(d.Missing) == 0
 	switch {

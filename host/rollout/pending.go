@@ -24,6 +24,7 @@ func (d *Decision) prepare(e Evidence, served time.Duration, now time.Time) {
 	case d.breached(e, now), n.Phase == Paused:
 	case e.Endpoints == 0:
 		d.stall(e, served, n.waitingFor(d.Checks, e))
+	case d.awaitsBoundaries(e, served):
 	case d.awaitCapacity(e, served):
 		n.readyForTests = true
 		if blockers := n.blockers(d.Checks, e); len(blockers) == 0 {
@@ -39,6 +40,9 @@ func (d *Decision) prepare(e Evidence, served time.Duration, now time.Time) {
 func (s State) blockers(queries []Check, e Evidence) (blockers []Check) {
 	if e.fleet.CanaryExcluded != "" {
 		return []Check{endpointCheck(e.fleet.CanaryExcluded)}
+	}
+	if c, waits := s.boundaryCheck(e); waits {
+		return []Check{c}
 	}
 	if c, short := s.capacityCheck(e); short && c.Verdict != Pass {
 		return []Check{c}

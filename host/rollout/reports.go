@@ -25,6 +25,9 @@ func (c *Controller) ReportAbandoned(tx store.Tx, service string, outcomes []*do
 	return report(tx, calls.Batch{Service: service, Calls: outcomes, Received: wall, Abandoned: true})
 }
 
+// ReportBatch is Report or ReportAbandoned for the rest of the host, which can also locate the calls.
+func (c *Controller) ReportBatch(tx store.Tx, batch calls.Batch) error { return report(tx, batch) }
+
 func report(tx store.Tx, batch calls.Batch) error {
 	batch = batch.Usable()
 	if len(batch.Calls) == 0 {

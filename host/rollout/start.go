@@ -372,7 +372,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 			return nil, err
 		}
 	}
-	if err := c.o.Service.PutWeights(tx, service, split(s), id); err != nil {
+	if _, err := c.putSplit(tx, service, s); err != nil {
 		return nil, err
 	}
 	if err := c.archive(tx, service); err != nil {

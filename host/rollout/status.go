@@ -91,7 +91,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	} else {
 		st.EndedUnix = r.GetEndedMs() / 1000
 	}
-	if s.Phase == Progressing {
+	if s.Phase == Progressing && len(e.fleet.WithoutCanary) == 0 {
 		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
 	}
 	st.Difference = cmp.Or(differencesOf(r)...)
@@ -117,7 +117,9 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	if err := c.addAfterPromotion(tx, service, r, st); err != nil {
 		return nil, err
 	}
-	if check, short := s.capacityCheck(e); short && s.deferred == 0 && (check.Verdict != Pass || s.capacity.expired) {
+	if check, waits := s.boundaryCheck(e); waits {
+		st.Analysis = append(st.Analysis, check.proto())
+	} else if check, short := s.capacityCheck(e); short && s.deferred == 0 && (check.Verdict != Pass || s.capacity.expired) {
 		st.Analysis = append(st.Analysis, check.proto())
 	}
 	switch {

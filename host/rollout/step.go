@@ -210,6 +210,7 @@ func (d *Decision) progress(s State, e Evidence, served time.Duration, now time.
 	case s.Plan.step(s.Step).GetApproval() && !s.approved:
 		d.move(WasPaused, Paused, "approval", "awaiting approval")
 		n.PausedFrom, n.awaitingApproval = Progressing, true
+	case d.awaitsBoundaries(e, served):
 	case s.last():
 		reason, unverified := s.input(e, now).PromotionReason()
 		d.Verified, n.Unverified = !unverified, unverified
@@ -229,6 +230,8 @@ func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
 	n := &d.Next
 	n.stalled += elapsed
 	_, short := n.capacityCheck(e)
+	_, incomplete := n.boundaryCheck(e)
+	short = short || incomplete
 	neverGrew, neverStarted := short && e.fleet.NeverHealthy, n.Phase == Pending && e.Endpoints == 0
 	to := Aborted
 	switch {

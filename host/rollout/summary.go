@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/classify"
@@ -60,7 +61,7 @@ func (c *Controller) incidentOf(tx store.ReadTx, service string, texts []string)
 
 // summaryOfTransition describes a record that is being written. For a rollback, it reads nothing, so that
 // nothing can delay or fail that.
-func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1.Rollout) *donav1.ReleaseSummary {
+func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1.Rollout, f verdict.Fleet) *donav1.ReleaseSummary {
 	s := d.Next
 	st := &donav1.RolloutStatus{
 		Service: r.Spec.GetService(), CanaryVariant: s.Plan.Canary, StableVariant: s.Plan.Stable, Steps: s.Plan.Steps,
@@ -71,6 +72,12 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 		st.Analysis = append(st.Analysis, d.Decisive.proto())
 	}
 	in := summary.Input{Rollout: r, Status: st, Share: s.trafficShare(), Now: tx.Now()}
+	switch {
+	case s.deferred != 0 && len(f.OnlyCanary) > 0 && !f.StableDown:
+		in.Exception, in.Boundaries = s.Plan.Canary, f.OnlyCanary
+	case in.Share > 0 && len(f.WithoutCanary) > 0:
+		in.Exception, in.Boundaries = s.Plan.Stable, f.WithoutCanary
+	}
 	withdraws := d.Event == Rollback || d.Event == WasAborted || s.deferred != 0
 	if !withdraws && c.variants.Records != nil {
 		if history, err := c.variants.Records.VariantHistory(tx, st.Service); err == nil {

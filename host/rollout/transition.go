@@ -28,7 +28,7 @@ func (c *Controller) announce(tx store.Tx, service string, s *scene, d Decision,
 	}
 	t := Transition{Event: d.Event, Actor: actor, Record: next, Steps: len(d.Next.Plan.Steps), Percent: float64(s.state.trafficShare()) / units.PerPercent}
 	t.NextPercent = float64(d.Next.trafficShare()) / units.PerPercent
-	t.Summary = c.summaryOfTransition(tx, d, next)
+	t.Summary = c.summaryOfTransition(tx, d, next, s.evidence.fleet)
 	if d.Next.deferred != 0 {
 		t.Alarm = d.Next.alarm()
 	}

@@ -121,8 +121,13 @@ func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.
 	} else {
 		s, err = a.asPromoted(tx, actor, service, variant, plan)
 	}
-	if err != nil || plan.UndoLatest && s.evidence.stableProblem() != "" {
+	if err != nil {
 		return nil, err
+	}
+	// If only some boundaries lack the earlier variant, a deferred rollback moves all other callers.
+	partial := len(s.evidence.fleet.OnlyCanary) > 0 && !s.evidence.fleet.StableDown
+	if plan.UndoLatest && s.evidence.stableProblem() != "" && !partial {
+		return nil, nil
 	}
 	s.record.BreachDifferences = withoutEmpty([]string{breach.Difference})
 	s.record.AllDifferences = s.record.BreachDifferences

@@ -102,9 +102,11 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 	f.StableBroken = !current.evidence.fleet.StableDown && stable.RefutesRollback(verdict.OutcomesAfter(canaryWindow, 0))
 	replaced, inUse, err := c.variants.Replaced(tx, service, s.state.Plan.Canary)
 	knownFault, faultErr := c.variants.ServesDespiteFault(tx, service, s.state.Plan.Stable)
-	if err := cmp.Or(err, faultErr); err != nil {
+	onlyCanary, boundariesErr := c.variants.OnlyIn(tx, service, s.state.Plan.Canary)
+	if err := cmp.Or(err, faultErr, boundariesErr); err != nil {
 		return nil, err
 	}
+	f.OnlyCanary = onlyCanary
 	f.CanaryInUse = inUse
 	f.StableBroken = f.StableBroken && !knownFault
 	switch {
@@ -114,7 +116,7 @@ func (c *Controller) verify(tx store.Tx, service string, durability store.Durabi
 		!f.StableDown && stable.ConfirmsRollback() && replaced:
 		s.record.VerifyAfterUnix, current.record.Previous = 0, nil
 		return nil, store.Save(tx, rollouts.Key(service), current.record)
-	case !f.StableDown && !f.StableBroken, !s.evidence.canaryServes():
+	case s.evidence.stableProblem() == "", !s.evidence.canaryServes():
 		return nil, nil
 	case durability != store.Hard:
 		return nil, rollouts.ErrNeedsDurable

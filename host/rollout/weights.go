@@ -110,7 +110,7 @@ func (c *Controller) SetWeights(ctx context.Context, actor string, req *donav1.S
 		if err := c.canServe(tx, service, shares); err != nil {
 			return err
 		}
-		if err := c.o.Service.PutWeights(tx, service, weightsOf(shares, largest), ""); err != nil {
+		if err := c.putWeights(tx, service, weightsOf(shares, largest)); err != nil {
 			return err
 		}
 		if err := c.variants.Serve(tx, service, variants.WithTraffic(weightsOf(shares, largest))); err != nil {

@@ -187,6 +187,7 @@ func (r *Record) entryOf(o Outcome) entry {
 	uncounted := o.Sample.GetUncounted() && o.Code != classify.Abandoned
 	mayBeOldTab := uncounted && e.onNew() || r.mayLackFeature(o)
 	set(inconclusive, !o.Old && (notReady || mayBeOldTab))
+	set(inconclusive, !o.Old && o.Uncompared)
 	set(olderCaller, o.Sample.GetStanding() == donav1.ClientStanding_CLIENT_STANDING_UNSPECIFIED)
 	if e.person == 0 {
 		r.stored.CallsWithoutUnit++

@@ -153,10 +153,14 @@ func (b *Batch) addToRelease(stored *statev1.ReleaseOutcomes, sampled []*donav1.
 	record, statuses := judge.Open(stored), StatusesOf(stored.Settings)
 	defer record.Flush()
 	notes := map[*donav1.CallSample]judge.Note{}
+	bounded := b.placement.inBoundary(append([]string{stored.Variant}, stored.Earlier...)...)
+	placed := b.placement.pair(stored.Variant, stored.Earlier...)
 	for _, call := range sampled {
 		o := b.outcomeOf(call, statuses)
+		o.Uncompared = bounded && placed.overlap(call) == 0
 		o.Old = call.GetVariant() != stored.Variant
-		if o.Old && !slices.Contains(stored.Earlier, call.GetVariant()) {
+		isControl := slices.Contains(stored.Earlier, call.GetVariant()) && !o.Uncompared
+		if o.Old && !isControl {
 			continue
 		}
 		if note := record.Add(o); note != (judge.Note{}) {

@@ -4,6 +4,7 @@
 package calls
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -30,7 +31,10 @@ type Batch struct {
 	Calls     []*donav1.CallOutcome
 	Abandoned bool      // the caller cancelled them
 	Received  time.Time // by the host's wall clock
+	// Locate returns nil if no boundary applies to the service. It may itself be nil.
+	Locate func() (*Placement, error)
 
+	placement  *Placement
 	statuses   Statuses
 	accepted   []string // differences
 	notes      map[*donav1.CallSample]judge.Note
@@ -62,7 +66,10 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	sampled := slices.ContainsFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample() != nil })
 	var counts *statev1.StepCounts
 	var err error
-	if r.Running {
+	if b.Locate != nil && (r.Running || sampled) {
+		b.placement, err = b.Locate()
+	}
+	if err == nil && r.Running {
 		counts, err = LoadCounts(tx, b.Service, r.Record)
 	}
 	if err == nil && sampled && spec != nil {
@@ -76,9 +83,14 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	}
 	b.Calls = slices.DeleteFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample().GetUncounted() })
 	if r.Running {
-		err := b.addToStep(tx, r.Record, counts)
+		reported := b // addToStep replaces some calls with copies, which the placement does not know
+		reported.Calls = slices.Clone(b.Calls)
+		if err := b.addToStep(tx, r.Record, counts); err != nil {
+			return err
+		}
+		alike, err := reported.addAlike(tx, r.Record, counts)
 		if err == nil && !b.Abandoned {
-			err = b.addToComparison(tx, r, counts)
+			err = cmp.Or(alike, &b).addToComparison(tx, r, counts)
 		}
 		if err != nil {
 			return err

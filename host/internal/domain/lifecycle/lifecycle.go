@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 )
 
@@ -68,6 +69,7 @@ type Service struct {
 	Replicated         bool // the required replicas have the state
 	UnconfirmedCallers int  // known callers that may still route by earlier weights
 	Variants           []Variant
+	Coverage           *coverage.Map // nil unless boundaries apply to the service
 }
 
 // Decision is what happens to a variant.
@@ -134,6 +136,7 @@ func (s Service) blocker(v Variant, due bool) string {
 // Shortfall explains why the variants with traffic cannot replace v. It is empty if they can.
 func (s Service) Shortfall(v Variant) string {
 	have, uncovered := 0, slices.Clone(v.Regions)
+	var serving, alive []string // without a canary, which may be rolled back
 	for _, successor := range s.Variants {
 		switch {
 		case successor.Stage != Serving && successor.Stage != Canary:
@@ -149,11 +152,18 @@ func (s Service) Shortfall(v Variant) string {
 			return successor.Name + " is failing requests"
 		}
 		have += successor.Heard
+		if successor.Stage == Serving {
+			serving = append(serving, successor.Name)
+			alive = append(alive, successor.Regions...)
+		}
 		uncovered = slices.DeleteFunc(uncovered, func(region string) bool { return slices.Contains(successor.Regions, region) })
 	}
+	emptied := s.Coverage.EmptiedBy([]string{v.Name}, serving, alive)
 	switch need := ((v.Eligible+v.Unlisted)*v.MinCapacityPercent + 99) / 100; {
 	case have == 0:
 		return "no variant has weight"
+	case len(emptied) > 0:
+		return "no successor has an endpoint in " + coverage.Name(emptied)
 	case v.ForcedOut && v.Stage != Retiring:
 	case have < need:
 		return fmt.Sprintf("its successor has %d of the %d endpoints required to replace it", have, need)

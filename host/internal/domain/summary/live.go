@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -32,6 +33,15 @@ func (in *Input) current() string {
 
 // serving says who gets the traffic.
 func (in *Input) serving() string {
+	weighted := in.weighted()
+	if weighted == "" || in.Exception == "" {
+		return weighted
+	}
+	return in.Exception + " serves " + coverage.Name(in.Boundaries) + ", and elsewhere " + weighted
+}
+
+// weighted says who gets the traffic, apart from the boundaries that lack that variant.
+func (in *Input) weighted() string {
 	switch {
 	case in.Past, in.current() == "":
 		return ""
@@ -72,6 +82,8 @@ func checkLabel(c *donav1.AnalysisResult) string {
 		return "Comparison"
 	case rehearsal.CheckName:
 		return "Rehearsal"
+	case verdict.BoundariesName:
+		return "Boundaries"
 	case verdict.GateName:
 		return "Error rate"
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -245,6 +246,11 @@ func (in *Input) deferredWithdrawal() *finding {
 	}
 	if !in.runs(in.stable()) {
 		f.stopped = in.stable()
+	}
+	if in.Exception != "" && in.Share == 0 {
+		where := coverage.Name(in.Boundaries)
+		f.headline += " " + where
+		f.now = []string{in.serving(), "Start " + in.stable() + " in " + where + ", or release a fix"}
 	}
 	return f
 }

@@ -49,6 +49,9 @@ type Service struct {
 	SuccessorAlarm string
 	Blocker        string // why releases wait after a restore
 	Outage         *donav1.Outage
+	// Exception is a variant that serves all callers in Boundaries, because the intended one has no endpoint there.
+	Exception  string
+	Boundaries []string
 }
 
 // A finding is one thing that a summary could lead with.
@@ -78,7 +81,7 @@ func (in *Input) findings() []*finding {
 		in.worseRoutes, in.failingSuccessor, in.breachedChecks, in.outage,
 		in.restoreBlocker, in.unknownWarning, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease,
 		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedFailures,
-		in.progress,
+		in.awaitedBoundary, in.boundaryOnStandby, in.progress,
 	} {
 		switch f := describe(); {
 		case f == nil:

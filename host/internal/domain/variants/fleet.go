@@ -85,11 +85,13 @@ func (m *Manager) LoadFleet(tx store.ReadTx, service string, r *statev1.Rollout,
 	if err := cmp.Or(err, stableErr, canaryErr, logErr); err != nil {
 		return f, err
 	}
+	f.SharesRegion = slices.ContainsFunc(canaryRegions, func(region string) bool { return slices.Contains(stableRegions, region) })
 	f.LostRegions = slices.DeleteFunc(canaryRegions, func(region string) bool {
 		return slices.Contains(stableRegions, region) || !slices.Contains(r.GetStableRegions(), region)
 	})
 	f.AddCrashes(log, p, r, tx.Now())
-	return f, nil
+	err = m.addBoundaries(tx, service, r, &f)
+	return f, err
 }
 
 // inheritsWait reports whether a rolling update's evidence_wait is the default of a controller's

@@ -30,13 +30,14 @@ func (m *Manager) Situation(tx store.ReadTx, service string, r *statev1.Rollout)
 		return s, nil
 	}
 	s.Past = !l.rollingOut() && l.weights.GetRolloutId() != r.GetId()
+	s.Exception, s.Boundaries, err = m.exception(tx, l)
 	s.Outage, s.Rolling = outage, l.weights.GetProportional()
 	if alarm, standby := l.alarm(); standby != nil {
 		s.Replaced, s.SuccessorAlarm = standby, alarm
 	} else {
 		s.Blocker = alarm
 	}
-	return s, nil
+	return s, err
 }
 
 // alarmTexts returns the conditions of a service that continue. A test is a part of another one.

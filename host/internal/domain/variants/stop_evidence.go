@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
@@ -89,6 +90,7 @@ func (m *Manager) stopEvidence(tx store.ReadTx, l *lineup, variant string) (s li
 			Failing: record.GetFailingSuccessor() == name || latest.PreventsStop(record.GetFailureLimit()),
 		}
 	}
+	s.Coverage, err = coverage.Load(tx, m.Service, l.service)
 	s.Unconfirmed = l.unconfirmed()
 	// Replicas can be connected and still be behind, so a stop also requires a durable write.
 	s.Replicated = !strings.HasPrefix(m.Store.Info().State, replication.State)

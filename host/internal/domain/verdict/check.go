@@ -17,6 +17,8 @@ const (
 	Provider = "built-in"
 
 	GateName         = "built-in gate"
+	BoundariesName   = "boundaries"
+	uncomparedName   = "built-in uncompared calls"
 	latencyName      = "built-in latency"
 	latencyRatioName = "built-in latency ratio"
 	unansweredName   = "built-in unanswered calls"

@@ -125,5 +125,6 @@ func (in *Input) RetriesFullShare() bool {
 	t := in.Traffic
 	repeated := in.ControlSplit && in.FullShareFailures > 0 && in.Step > in.Plan.evidenceStep()
 	fewFailures := tally.Failures(t.Step.Stable).Value() <= in.Plan.ErrorLimit()/2
-	return repeated && fewFailures && tally.Latency(t.Step.Stable, 50) <= 2*tally.Latency(t.EarlierStable, 50)
+	healthy := fewFailures && tally.Latency(t.Step.Stable, 50) <= 2*tally.Latency(t.EarlierStable, 50)
+	return repeated && healthy && in.wasPlacedAlike()
 }

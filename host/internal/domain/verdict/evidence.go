@@ -98,6 +98,8 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 		c = c.waitingFor("the rehearsal passed; waiting for a first visitor on %s", in.Plan.Canary)
 	case lacking > 0 && awaitsVisitors:
 		c = c.waitingFor("no requests yet; the rehearsal passed, and is enough if none arrive")
+	case lacking > 0 && a.Requests == 0 && in.placementNote() != "":
+		c = c.with(Missing, "no requests to compare yet, from callers that can reach both variants%s", in.placementNote())
 	case lacking > 0 && a.Requests == 0 && in.Counts.Total > 0:
 		c = c.with(Missing, "no requests to compare yet; a request does not count if a flag or a failover chose its variant")
 	case lacking > 0 && a.Requests == 0:
@@ -156,7 +158,7 @@ func (p Plan) hasControl() bool {
 
 // canGatherEvidence reports whether waiting would add to the comparison.
 func (in *Input) canGatherEvidence() bool {
-	noControl := in.Fleet.StableDown || in.Traffic.stableHangs()
+	noControl := in.Fleet.StableDown || in.Traffic.stableHangs() || in.placedApart()
 	return !noControl && !in.ControlSplit && !in.Plan.Spec.GetNoTraffic()
 }
 
@@ -196,6 +198,8 @@ func (in *Input) requestsLacking() uint64 {
 		return 0
 	case in.leavesEvidenceToBake():
 		return 0
+	case in.placedApart():
+		served = max(served, inStep)
 	case in.ControlSplit:
 		served = min(served, inStep)
 	case in.starvesStable(), in.Fleet.StableDown, in.Traffic.stableHangs():

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -50,6 +51,12 @@ type Fleet struct {
 	Starting        int       // its endpoints whose health check has not passed yet
 	StartupCause    string    // why the check of one of them fails
 	NeverHealthy    bool      // one has been starting for the whole progress deadline
+
+	Bounded             bool     // boundaries apply to the service
+	WithoutCanary       []string // the boundaries that the promotion waits for
+	StableWithoutCanary int      // stable's endpoints in those
+	OnlyCanary          []string // the boundaries that a rollback would empty
+	SharesRegion        bool     // a region has eligible endpoints of both variants
 
 	Update *donav1.SyncVariantsRequest // nil unless a controller runs the canary
 	// InheritedWait means that evidence_wait is the limit that a controller's service gets by
@@ -162,6 +169,8 @@ func (f Fleet) StableProblem(t Traffic) string {
 		return "failed its requests when traffic returned to it"
 	case f.CanaryEndpoints > 0 && t.OnlyStableFails():
 		return "fails every request"
+	case len(f.OnlyCanary) > 0:
+		return "has no endpoint in " + coverage.Name(f.OnlyCanary)
 	case len(f.LostRegions) > 0:
 		return "has no endpoint in " + text.Clip(strings.Join(f.LostRegions, ", "), text.MaxLine)
 	}

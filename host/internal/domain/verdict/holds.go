@@ -74,6 +74,7 @@ func (in *Input) mayRepeatForControl() bool {
 // describeRefusals returns "" unless the canary refuses most requests of several users, and stable does not.
 // If other routes work, the refusals of a single one may be a deliberate restriction.
 func (in *Input) describeRefusals() (detail string, symptom classify.Symptom) {
+	in = in.alike()
 	canary, stable := in.latestAccess(in.Traffic.CanaryCalls), in.latestAccess(in.Traffic.StableCalls)
 	stableRefused := len(stable.where(isRefused))
 	if len(stable) < minAccessCalls || 4*stableRefused > len(stable) {
@@ -101,6 +102,7 @@ func (in *Input) describeRefusals() (detail string, symptom classify.Symptom) {
 // describeWorseStable returns "" unless stable has begun to fail its users, and fails more of its latest
 // requests than the canary has symptoms in. A migration can do that.
 func (in *Input) describeWorseStable() string {
+	in = in.alike()
 	p, watched := in.sharedProbe(classify.Failure)
 	allStable, allCanary := in.sinceFirstStep(in.Traffic.StableCalls), in.sinceFirstStep(in.Traffic.CanaryCalls)
 	if !watched || in.Comparison.Replaced || !p.present(allStable.last(endedCalls)) {

@@ -80,6 +80,11 @@ type Traffic struct {
 	WorkingRoutes            []uint32 // hashes of the routes that have had a normal response
 	Second                   int64    // the host's wall clock, which the observations use
 	PagesWithoutSticky       bool     // browsers load pages through a proxy without sticky sessions
+
+	// These are nil unless boundaries apply. Alike has the same mix of callers and regions for both
+	// variants, and Uncompared has the canary's calls whose caller could not have reached stable there.
+	Alike      *Traffic
+	Uncompared *statev1.Window
 }
 
 // Quiet reports whether the canary has had no recent call and has no open stream.

@@ -23,9 +23,13 @@ func (in *Input) latencyRatio() (Check, bool) {
 	if !(ratio > 0) {
 		return Check{}, false
 	}
+	c := Check{Name: latencyRatioName, Provider: Provider, Bound: fmt.Sprintf("at most %g times stable", ratio)}
+	if in.placedApart() {
+		return c.with(Pass, "not compared, because the variants serve different regions%s", in.placementNote()), true
+	}
+	in = in.alike()
 	baseline := in.baseline()
 	if n := tally.Timed(baseline); n < minBaseline {
-		c := Check{Name: latencyRatioName, Provider: Provider, Bound: fmt.Sprintf("at most %g times stable", ratio)}
 		c.NeedsBaseline = in.starvesStable() && !in.Fleet.StableDown
 		return in.waiveAtZero(c.with(Missing, "stable: %d of %d required requests", n, minBaseline)), true
 	}

@@ -37,13 +37,15 @@ func (in *Input) checkRecent(c Check, of measure, limit float64, what string) Ch
 // againstStable re-evaluates a check that exceeded its absolute limit. The canary is at fault
 // only if it exceeds stable's rate by more than that limit.
 func (in *Input) againstStable(c Check, of measure, limit float64, what string) Check {
-	t := in.Traffic
+	t := in.alike().Traffic
 	step := t.Step.rates(of)
 	switch {
 	case in.Fleet.StableDown && in.Fleet.CanaryEndpoints == 0:
 		return c.with(Missing, "neither variant has an eligible endpoint")
 	case in.Fleet.StableDown:
 		return c
+	case in.placedApart():
+		return c.with(Missing, "%s; the variants serve different regions%s", c.Detail, in.placementNote())
 	case in.starvesStable():
 		c.NeedsBaseline = true
 		return c.with(Missing, "%s; stable has no traffic to compare with", c.Detail)
@@ -55,6 +57,9 @@ func (in *Input) againstStable(c Check, of measure, limit float64, what string) 
 		if provenWorse(r, limit) {
 			return c.with(Breach, "worse than stable: requests that %s: %s", what, r)
 		}
+	}
+	if r := of(in.Traffic.uncompared()); r.Surprise(min(1, step.Stable.Value()+limit)) > holdSurprise {
+		return c.with(Missing, "%s requests %s where stable cannot be compared%s", r, what, in.placementNote())
 	}
 	last3 := t.Last3.rates(of)
 	_, highestExcess := step.Excess(passZ)

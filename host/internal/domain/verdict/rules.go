@@ -36,9 +36,10 @@ var warmupRule = trafficRule{"warm-up", (*Input).warmup}
 var trafficRules = []trafficRule{
 	{"latency limit", (*Input).latencyLimit},
 	{"latency ratio", (*Input).latencyRatio},
-	{"unanswered calls", (*Input).unansweredCalls},
+	{"unanswered calls", comparing((*Input).unansweredCalls)},
 	{"xDS coverage", (*Input).loadReports},
-	{"routes", (*Input).routes},
+	{"routes", comparing((*Input).routes)},
+	{"uncompared calls", (*Input).uncomparedCalls},
 	{"error limit", (*Input).errorLimit},
 }
 

@@ -49,6 +49,7 @@ var sharedSymptoms = []classify.Symptom{classify.Failure, classify.NotFound, cla
 // sharedFault holds the rollout while both variants do badly, and rolls back a canary that the
 // pauses have shown to be the cause.
 func (in *Input) sharedFault(c Check) (Check, bool) {
+	in = in.alike()
 	p := in.Plan
 	fault, found := in.findSharedFault()
 	outage := !in.starvesStable() && in.Traffic.sharedOutage()
@@ -225,6 +226,7 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 	if !in.Plan.comparisonDecides() {
 		return in.Pause, ""
 	}
+	in = in.alike()
 	next = &statev1.CanaryPause{}
 	proto.Merge(next, in.Pause)
 	if next.Active {

@@ -64,21 +64,31 @@ const (
 // previous result, which stands until enough calls show otherwise.
 func NewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string, was string) string {
 	all := Observations(w.GetObservations())
-	latest, enough := all.onWorkingRoutes(w.GetWorkingRoutes()).latest(symptomCalls, symptomSeconds)
+	_, enough := all.onWorkingRoutes(w.GetWorkingRoutes()).latest(symptomCalls, symptomSeconds)
 	switch {
 	case len(all) == 0:
 		return ""
 	case !enough:
 		return was
 	}
-	for s := classify.NotFound; s < classify.None; s++ {
+	s, rate, before := newSymptom(w, usual, accepted)
+	if s == classify.None {
+		return ""
+	}
+	return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(s.String()), rate, 100*before))
+}
+
+// newSymptom returns None if no symptom qualifies, or if the calls are too few.
+func newSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string) (_ classify.Symptom, _ tally.Rate, usualRate float64) {
+	latest, enough := Observations(w.GetObservations()).onWorkingRoutes(w.GetWorkingRoutes()).latest(symptomCalls, symptomSeconds)
+	for s := classify.NotFound; enough && s < classify.None; s++ {
 		p, known := newProbe(s, usual, accepted)
 		p = p.withIndexPages(usual)
 		if known && p.widespread(latest, w.GetWorkingRoutes()) {
-			return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(s.String()), p.rate(latest), 100*p.usual))
+			return s, p.rate(latest), p.usual
 		}
 	}
-	return ""
+	return classify.None, tally.Rate{}, 0
 }
 
 // PreventsStop reports whether the very latest calls fail too often for a standby to stop. It
