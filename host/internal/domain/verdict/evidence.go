@@ -87,6 +87,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	a, lacking, expired := in.Comparison, in.requestsLacking(), in.Dwell >= in.Plan.evidenceWait()
 	wantsMore := !expired && in.wantsMoreEvidence() && in.evidenceGathered() < 1
 	awaitsVisitors := in.Rehearsal.Pages > 0 && a.Requests == 0
+	onlyOtherCallers := a.Requests == 0 && in.Traffic.Step.Stable.GetRequests() > 0 && in.placementNote() != ""
 	switch {
 	case in.investigates():
 		c = c.waitingFor("checking a possible difference: %s", c.Detail)
@@ -98,7 +99,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 		c = c.waitingFor("the rehearsal passed; waiting for a first visitor on %s", in.Plan.Canary)
 	case lacking > 0 && awaitsVisitors:
 		c = c.waitingFor("no requests yet; the rehearsal passed, and is enough if none arrive")
-	case lacking > 0 && a.Requests == 0 && in.placementNote() != "":
+	case lacking > 0 && onlyOtherCallers:
 		c = c.with(Missing, "no requests to compare yet, from callers that can reach both variants%s", in.placementNote())
 	case lacking > 0 && a.Requests == 0 && in.Counts.Total > 0:
 		c = c.with(Missing, "no requests to compare yet; a request does not count if a flag or a failover chose its variant")
