@@ -125,6 +125,11 @@ func (m *Memory) Key(trustDomain string) ed25519.PublicKey {
 
 // Remember saves the key that verified r, and r's head unless the file has a newer one.
 func (m *Memory) Remember(r *Result, key ed25519.PublicKey) error {
+	return m.RememberAll([]*Result{r}, key)
+}
+
+// RememberAll is [Memory.Remember] for several results. It saves all of them or none.
+func (m *Memory) RememberAll(results []*Result, key ed25519.PublicKey) error {
 	if err := os.MkdirAll(filepath.Dir(m.path), 0o700); err != nil {
 		return err
 	}
@@ -138,6 +143,17 @@ func (m *Memory) Remember(r *Result, key ed25519.PublicKey) error {
 		return err
 	}
 	m.data = newest.data
+	for _, r := range results {
+		m.add(r, key)
+	}
+	slices.SortFunc(m.data.Keys, func(a, b rememberKey) int { return cmp.Compare(a.TrustDomain, b.TrustDomain) })
+	slices.SortFunc(m.data.Chains, func(a, b rememberRow) int {
+		return cmp.Or(cmp.Compare(a.TrustDomain, b.TrustDomain), cmp.Compare(a.Chain, b.Chain))
+	})
+	return m.write()
+}
+
+func (m *Memory) add(r *Result, key ed25519.PublicKey) {
 	if r.Now.Seq > 0 {
 		row := rememberRow{r.TrustDomain, r.Service, r.Now}
 		switch i := m.row(r.TrustDomain, r.Service); {
@@ -149,11 +165,6 @@ func (m *Memory) Remember(r *Result, key ed25519.PublicKey) error {
 	}
 	m.data.Keys = slices.DeleteFunc(m.data.Keys, func(k rememberKey) bool { return k.TrustDomain == r.TrustDomain })
 	m.data.Keys = append(m.data.Keys, rememberKey{r.TrustDomain, string(EncodeKey(key))})
-	slices.SortFunc(m.data.Keys, func(a, b rememberKey) int { return cmp.Compare(a.TrustDomain, b.TrustDomain) })
-	slices.SortFunc(m.data.Chains, func(a, b rememberRow) int {
-		return cmp.Or(cmp.Compare(a.TrustDomain, b.TrustDomain), cmp.Compare(a.Chain, b.Chain))
-	})
-	return m.write()
 }
 
 func (m *Memory) row(trustDomain, chain string) int {

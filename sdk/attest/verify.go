@@ -31,6 +31,10 @@ type Options struct {
 	// without a checkpoint or a start time, after the beginning of the chain. They are not
 	// verified.
 	AllowGap bool
+	// OnReport, unless it is nil, is called with each report in order, once its signature and
+	// entries are verified. Its error stops the verification and is returned. A later check can
+	// still fail, so use what it collects only if the verification succeeds.
+	OnReport func(*Report) error
 }
 
 // A Result summarizes a verified attestation. Its fields correspond to those of [Report].
@@ -75,6 +79,9 @@ func Verify(pages []Page, o Options) (*Result, error) {
 func (v *verifier) add(p Page) error {
 	v.pages, v.pageName = v.pages+1, p.Name
 	err := v.page(p)
+	if err == nil && v.o.OnReport != nil {
+		err = v.o.OnReport(v.last)
+	}
 	if f, ok := errors.AsType[*Fault](err); ok && f.Page == "" {
 		f.Page = p.Name
 	}

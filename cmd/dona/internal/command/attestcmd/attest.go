@@ -3,25 +3,19 @@
 package attestcmd
 
 import (
-	"cmp"
 	"crypto/ed25519"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
-	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/attest"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
-	"github.com/dodona-project/dodona/sdk/shared/units"
 )
 
 // Command returns dona attest.
@@ -33,198 +27,16 @@ func Command(a *cliapp.App) *cobra.Command {
 	return cmd
 }
 
-func fetchCommand(a *cliapp.App) *cobra.Command {
-	var dir, from, to string
-	request := &donav1.AttestationRequest{}
-	cmd := &cobra.Command{
-		Use:   "fetch SERVICE --out DIR",
-		Short: "Write signed reports of a service's audit log to a directory",
-		Example: `  dona attest fetch checkout --out june --from 2026-06-01T00:00:00Z --to 2026-06-30T23:59:59Z
-  dona attest verify june --key attestation.pem`,
-		Long: `SERVICE can also be the @host or @pool chain. A long range is split into several reports.
-Requests carry a random nonce to prevent replay. This command checks only that each report
-matches the request. To verify the reports, run dona attest verify with a key obtained
-independently of the host.`,
-		Args: cliapp.Args("SERVICE" + cliapp.Unchecked),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			request.Service = args[0]
-			if err := limits.Service(request.Service); err != nil && request.Service != attest.HostChain && request.Service != attest.PoolChain {
-				return cliapp.Usagef("SERVICE %v; %s and %s are also accepted", err, attest.HostChain, attest.PoolChain)
-			}
-			if dir == "" {
-				return cliapp.Usagef("--out is required: specify a new output directory")
-			}
-			if _, err := os.Lstat(dir); err == nil {
-				return cliapp.Usagef("--out %s already exists; move it or choose another directory", limits.Quote(dir))
-			}
-			if request.FromUnix, err = parseTime("--from", from); err != nil {
-				return err
-			}
-			if request.ToUnix, err = parseTime("--to", to); err != nil {
-				return err
-			}
-			if from != "" && request.FromSeq != 0 {
-				return cliapp.Usagef("--from and --from-seq are mutually exclusive")
-			}
-			request.Nonce = rand.Text()
-			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error { return fetchAttestation(a, c, request, dir) })
-		},
-	}
-	fl := cmd.Flags()
-	fl.StringVar(&dir, "out", "", "output directory; must not exist")
-	fl.StringVar(&from, "from", "", "start time, as 2026-06-01T00:00:00Z or Unix seconds")
-	fl.StringVar(&to, "to", "", "end time, in the same format as --from")
-	fl.BoolVar(&request.IncludeEvidence, "evidence", false, "also write the evidence behind rollout verdicts to DIR/evidence")
-	fl.Uint64Var(&request.FromSeq, "from-seq", 0, "sequence number of the first entry")
-	fl.Uint32Var(&request.MaxEntries, "max-entries", 0, "maximum entries per report (default: the host's limit)")
-	return cmd
-}
-
-// parseTime converts a time to Unix seconds. An empty string is 0.
-func parseTime(flag, text string) (int64, error) {
-	if text == "" {
-		return 0, nil
-	}
-	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
-		return n, nil
-	}
-	at, err := units.Time(text, time.UTC)
-	if err != nil || at.Unix() <= 0 {
-		return 0, cliapp.Usagef("%s must be a time such as 2026-06-01T00:00:00Z or Unix seconds, got %s", flag, limits.Quote(text))
-	}
-	return at.Unix(), nil
-}
-
-// fetchResult is the JSON output of dona attest fetch.
-type fetchResult struct {
-	Dir      string `json:"dir"`
-	Service  string `json:"service"`
-	Reports  int    `json:"reports"`
-	Entries  int    `json:"entries"`
-	FirstSeq uint64 `json:"first_seq"`
-	LastSeq  uint64 `json:"last_seq"`
-	Nonce    string `json:"nonce"`
-	KeyID    string `json:"key_id"`
-
-	Omitted         string `json:"omitted,omitempty"`
-	MissingEvidence int    `json:"missing_evidence,omitempty"`
-}
-
-// fetchAttestation writes all reports to a temporary directory, then renames it to dir.
-func fetchAttestation(a *cliapp.App, c *cliapp.Conn, request *donav1.AttestationRequest, dir string) error {
-	writeError := func(err error) error {
-		return cliapp.Failf("OUTPUT", "cannot write the reports: %v", err)
-	}
-	tmp, err := os.MkdirTemp(filepath.Dir(filepath.Clean(dir)), "."+filepath.Base(filepath.Clean(dir))+".*") // 0700
-	if err != nil {
-		return writeError(err)
-	}
-	defer func() { _ = os.RemoveAll(tmp) }() // a no-op after the rename
-	got := fetchResult{Dir: dir, Service: request.Service, Nonce: request.Nonce}
-	for {
-		reply, err := cliapp.Call(c, "attestation of "+request.Service, c.Control.GetAttestation, request)
-		if err != nil {
-			return err
-		}
-		got.Reports++
-		r, err := parseReport(reply, request)
-		if err != nil {
-			return err
-		}
-		report, signature := attest.PageName(got.Reports)
-		if err := errors.Join(
-			os.WriteFile(filepath.Join(tmp, report), reply.GetReportJson(), 0o600),
-			os.WriteFile(filepath.Join(tmp, signature), reply.GetSignature(), 0o600),
-			os.WriteFile(filepath.Join(tmp, "signer.pem"), reply.GetSignerPublicKeyPem(), 0o600),
-		); err != nil {
-			return writeError(err)
-		}
-		if request.IncludeEvidence {
-			missing, err := writeEvidence(filepath.Join(tmp, attest.EvidenceDir), r, reply.GetEvidence())
-			if err != nil {
-				return writeError(err)
-			}
-			got.MissingEvidence += missing
-		}
-		got.Omitted = cmp.Or(got.Omitted, reply.GetOmitted())
-		if got.FirstSeq == 0 {
-			got.FirstSeq = r.FirstSeq
-		}
-		got.Entries, got.LastSeq, got.KeyID = got.Entries+len(r.Entries), max(got.LastSeq, r.LastSeq), r.KeyID
-		if r.NextSeq == 0 {
-			break
-		}
-		request.FromUnix, request.FromSeq = 0, r.NextSeq
-	}
-	if err := os.WriteFile(filepath.Join(tmp, attest.NonceFile), []byte(request.Nonce+"\n"), 0o600); err != nil {
-		return writeError(err)
-	}
-	if err := os.Rename(tmp, dir); err != nil {
-		return writeError(err)
-	}
-	what := "no entries"
-	if got.Entries > 0 {
-		what = fmt.Sprintf("entries %d to %d", got.FirstSeq, got.LastSeq)
-	}
-	lines := []string{fmt.Sprintf("wrote %s: %s of %s (reports: %d), not verified yet", dir, what, got.Service, got.Reports)}
-	if got.Omitted != "" {
-		lines = append(lines, "warning: "+render.Clean(got.Omitted))
-	}
-	if got.MissingEvidence > 0 {
-		lines = append(lines, fmt.Sprintf("warning: the host did not return %d of the evidence items; it may need an upgrade", got.MissingEvidence))
-	}
-	return a.PrintResult(got, append(lines, fmt.Sprintf("next: dona attest verify %s --key PEM", dir))...)
-}
-
-// writeEvidence saves the items that a report refers to and counts those that are absent.
-func writeEvidence(dir string, r *attest.Report, items [][]byte) (missing int, err error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return 0, err
-	}
-	byName := map[string][]byte{}
-	for _, data := range items {
-		byName[attest.EvidenceName(data)] = data
-	}
-	for _, entry := range r.Entries {
-		for _, ref := range attest.EvidenceOf(entry) {
-			if data, found := byName[ref.SHA256]; !found {
-				missing++
-			} else if err := os.WriteFile(filepath.Join(dir, ref.SHA256), data, 0o600); err != nil {
-				return 0, err
-			}
-		}
-	}
-	return missing, nil
-}
-
-// parseReport parses a report and checks that it matches the request.
-func parseReport(reply *donav1.AttestationReply, request *donav1.AttestationRequest) (*attest.Report, error) {
-	r, err := attest.Parse(reply.GetReportJson())
-	if err != nil {
-		return nil, unverified(err)
-	}
-	bad := func(format string, args ...any) (*attest.Report, error) {
-		return nil, unverified(&attest.Fault{Chain: r.Service, Cause: fmt.Sprintf(format, args...)})
-	}
-	switch {
-	case r.Service != request.Service:
-		return bad("the report is not for %s", request.Service)
-	case r.Nonce != request.Nonce:
-		return bad("the report's nonce does not match the request; it may be a replay")
-	case request.FromSeq != 0 && len(r.Entries) > 0 && r.FirstSeq != request.FromSeq, r.NextSeq != 0 && r.NextSeq <= request.FromSeq:
-		return bad("the report starts at entry %d and continues at %d, but entry %d was requested", r.FirstSeq, r.NextSeq, request.FromSeq)
-	}
-	return r, nil
-}
-
 func verifyCommand(a *cliapp.App) *cobra.Command {
 	var keyFile, nonce string
 	var memory memoryFlags
 	var allowGap bool
+	var residency residencyFlags
 	cmd := &cobra.Command{
-		Use:     "verify DIR --key PEM",
-		Short:   "Verify fetched reports offline",
-		Example: "  dona attest verify june --key attestation.pem",
+		Use:   "verify DIR --key PEM",
+		Short: "Verify fetched reports offline",
+		Example: `  dona attest verify june --key attestation.pem
+  dona attest verify audit --key attestation.pem --boundary eu --html residency.html`,
 		Long: `The checks are, in order: the signature against a pinned key, the format, entry counts,
 sequence numbers, hash links, entry hashes, the chain head, continuity with the saved
 checkpoint, and that no call was allowed into a region that its rule forbids. Files in
@@ -234,9 +46,16 @@ The public key is attestation.pem, which the host writes to its data directory a
 startup. The key is saved, so you need --key only once per trust domain. The latest
 verified entry of each chain is saved as its checkpoint.
 
+For a directory from dona attest fetch --all, the command also checks that every chain in
+the signed list is there for the whole period, and reports whether calls left their
+boundaries. --html writes that data residency report as one page for an auditor.
+
 If verification fails, the command reports the first invalid entry and exits with 5.`,
 		Args: cliapp.Args("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := residency.check(cmd, args[0]); err != nil {
+				return err
+			}
 			savedNonce, err := attest.ReadNonce(os.DirFS(args[0]))
 			if err != nil {
 				return verifyFailure(args[0], err)
@@ -248,6 +67,9 @@ If verification fails, the command reports the first invalid entry and exits wit
 			m, err := memory.open()
 			if err != nil {
 				return err
+			}
+			if attestset.Is(args[0]) {
+				return verifyAll(cmd.Context(), a, args[0], keyFile, attestset.Options{Nonce: o.Nonce, Memory: m, AllowGap: allowGap}, residency)
 			}
 			r, err := verifyDir(args[0], o, keyFile, m)
 			if err != nil {
@@ -261,6 +83,7 @@ If verification fails, the command reports the first invalid entry and exits wit
 	fl.StringVar(&nonce, "nonce", "", "expected nonce (default: the one that fetch wrote to DIR)")
 	fl.BoolVar(&allowGap, "allow-gap", false, "accept a gap between the reports and the saved checkpoint or the start of the chain")
 	memory.add(cmd)
+	residency.add(cmd)
 	return cmd
 }
 
@@ -318,24 +141,36 @@ func verifyDir(dir string, o attest.Options, keyFile string, m *attest.Memory) (
 	if m != nil && err == nil {
 		o.Key, o.Seen = m.Key(r.TrustDomain), m.Seen(r.TrustDomain, r.Service)
 	}
-	if keyFile != "" {
-		if o.Key, err = readKey(keyFile); err != nil {
-			return nil, err
-		}
-	}
-	if o.Key == nil {
-		return nil, cliapp.Usagef("--key is required: no key is saved for this trust domain; get the signer's PEM public key from a trusted source, not from the report directory")
+	if o.Key, err = chooseKey(keyFile, o.Key); err != nil {
+		return nil, err
 	}
 	result, err := attest.VerifyDir(os.DirFS(dir), o)
 	if err != nil {
 		return nil, verifyFailure(dir, withCheckpointHint(dir, o, err))
 	}
-	if m != nil {
-		if err := m.Remember(result, o.Key); err != nil {
-			return nil, cliapp.Failf("OUTPUT", "verified, but cannot save the checkpoint: %v; use --memory with another file, or --no-memory", err)
-		}
+	return result, remember(m, o.Key, result)
+}
+
+// chooseKey prefers the key in keyFile to the saved one, which may be nil.
+func chooseKey(keyFile string, saved ed25519.PublicKey) (ed25519.PublicKey, error) {
+	if keyFile != "" {
+		return readKey(keyFile)
 	}
-	return result, nil
+	if saved == nil {
+		return nil, cliapp.Usagef("--key is required: no key is saved for this trust domain; get the signer's PEM public key from a trusted source, not from the report directory")
+	}
+	return saved, nil
+}
+
+// remember saves the key and the checkpoints, unless m is nil.
+func remember(m *attest.Memory, key ed25519.PublicKey, results ...*attest.Result) error {
+	if m == nil {
+		return nil
+	}
+	if err := m.RememberAll(results, key); err != nil {
+		return cliapp.Failf("OUTPUT", "verified, but cannot save the checkpoint: %v; use --memory with another file, or --no-memory", err)
+	}
+	return nil
 }
 
 // withCheckpointHint adds advice if the reports fail only against the saved checkpoint. A new
@@ -349,6 +184,10 @@ func withCheckpointHint(dir string, o attest.Options, err error) error {
 	if _, alone := attest.VerifyDir(os.DirFS(dir), o); alone != nil {
 		return err
 	}
+	return validAlone(err)
+}
+
+func validAlone(err error) error {
 	return fmt.Errorf("%w; the reports are valid on their own: if they come from a different or reinitialized host with the same names, use a separate checkpoint file with --memory FILE", err)
 }
 

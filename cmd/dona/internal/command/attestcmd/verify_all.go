@@ -1,0 +1,130 @@
+package attestcmd
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/dodona-project/dodona/cmd/dona/internal/attestset"
+	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
+	"github.com/dodona-project/dodona/cmd/dona/internal/residencyreport"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/sdk/attest"
+)
+
+// residencyFlags apply only to a directory from dona attest fetch --all.
+type residencyFlags struct{ html, boundary string }
+
+func (f *residencyFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.html, "html", "", "write the data residency report to this HTML file; requires a DIR from fetch --all")
+	cmd.Flags().StringVar(&f.boundary, "boundary", "", "exit with 5 if a call left this boundary without an exception; requires a DIR from fetch --all")
+}
+
+func (f *residencyFlags) check(cmd *cobra.Command, dir string) error {
+	for _, name := range []string{"html", "boundary"} {
+		flag := cmd.Flags().Lookup(name)
+		if !flag.Changed {
+			continue
+		}
+		if flag.Value.String() == "" { // an unset variable in a script must not turn the check off
+			return cliapp.Usagef("--%s is empty", name)
+		}
+		if _, err := attest.ReadPage(os.DirFS(dir), 1); err == nil {
+			return cliapp.Usagef("--%s requires the records of every service, but %s has only one chain; fetch them with dona attest fetch --all --out DIR", name, limits.Quote(dir))
+		}
+	}
+	return nil
+}
+
+func verifyAll(ctx context.Context, a *cliapp.App, dir, keyFile string, o attestset.Options, flags residencyFlags) error {
+	set, err := attestset.Open(dir)
+	if err != nil {
+		return verifyFailure(dir, err)
+	}
+	var saved ed25519.PublicKey
+	if o.Memory != nil {
+		saved = o.Memory.Key(set.Index.TrustDomain) // the unverified index only selects the key
+	}
+	if o.Key, err = chooseKey(keyFile, saved); err != nil {
+		return err
+	}
+	var r *residencyreport.Report
+	if err := a.Busy("verifying "+dir, func() (err error) {
+		r, err = residencyreport.Build(ctx, set, o, flags.boundary)
+		if set.ValidWithoutCheckpoint(ctx, o, err) {
+			return validAlone(err)
+		}
+		return err
+	}); err != nil {
+		return verifyFailure(dir, err)
+	}
+	if err := remember(o.Memory, o.Key, r.Results...); err != nil {
+		return err
+	}
+	lines := summaryLines(a.Style(), r)
+	if flags.html != "" {
+		if err := writePage(r, flags.html); err != nil {
+			return cliapp.Failf("OUTPUT", "verified, but cannot write the page: %v", err)
+		}
+		lines = append(lines, "", "wrote "+render.Clean(flags.html))
+	}
+	if err := a.PrintResult(r, lines...); err != nil {
+		return err
+	}
+	if flags.boundary == "" || r.Verdict != residencyreport.Crossed {
+		return nil
+	}
+	// With --json, the result has the verdict, so no error object follows it.
+	return &cliapp.Error{Exit: cliapp.ExitUnverified, Kind: cliapp.KindReported,
+		Message: fmt.Sprintf("calls that left boundary %s without an exception: %d", flags.boundary, r.Totals.Crossing)}
+}
+
+func writePage(r *residencyreport.Report, file string) error {
+	page, err := r.HTML()
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, page, 0o600)
+}
+
+// summaryRows limits each list of the text output.
+const summaryRows = 10
+
+func summaryLines(s render.Style, r *residencyreport.Report) []string {
+	var entries uint64
+	for _, chain := range r.Chains {
+		entries += chain.Entries
+	}
+	paint := s.Warn
+	switch r.Verdict {
+	case residencyreport.Crossed:
+		paint = s.Bad
+	case residencyreport.Contained:
+		paint = s.Good
+	default:
+	}
+	lines := []string{
+		fmt.Sprintf("%s: all chains of %s (chains: %d, entries: %d)", s.Good("verified"), render.Clean(r.TrustDomain), len(r.Chains), entries),
+		fmt.Sprintf("period: %s to %s", residencyreport.Time(r.FromMS), residencyreport.Time(r.ToMS)),
+		"", paint(render.Clean(r.Conclusion)),
+	}
+	section := func(title string, rows []string) {
+		if len(rows) == 0 {
+			return
+		}
+		if more := len(rows) - summaryRows; more > 0 {
+			rows = append(rows[:summaryRows], fmt.Sprintf("and %d more", more))
+		}
+		lines = append(lines, "", s.Bold(title))
+		for _, row := range rows {
+			lines = append(lines, "  "+render.Clean(row))
+		}
+	}
+	section("calls that left or are unproven", r.Findings())
+	section("gaps", r.GapSummaries())
+	return append(lines, "", "Totals are a minimum, and traffic outside Dodona is not covered. --html and --json list what cannot be proved.")
+}
