@@ -38,7 +38,7 @@ var headlines = map[Verdict]tone{
 	Transition: {Name: "unproven", Label: "Calls went outside during a rule change"},
 	Unknown:    {Name: "unproven", Label: "Cannot tell"},
 	Unproven:   {Name: "unproven", Label: "No crossing recorded, but not everything is proven"},
-	Contained:  {Name: "stayed", Label: "No recorded call left"},
+	Contained:  {Name: "stayed", Label: "No recorded call left its boundary"},
 }
 
 // lightDark matches the console's pairs of colors. The page uses the first, so that older browsers
@@ -52,6 +52,7 @@ type page struct {
 	Headline  tone
 	Picture   picture
 	Unproven  uint64
+	Unbounded uint64     // of the unproven calls, those from outside the boundary
 	Left      []findings // one for each status
 	Doubts    []findings
 	ByService []sum
@@ -97,7 +98,8 @@ type sum struct {
 func (r *Report) HTML() ([]byte, error) {
 	t, err := template.New("page").Funcs(template.FuncMap{
 		"number": Number, "counted": counted, "time": Time, "span": spanText, "duration": durationText,
-		"join": strings.Join, "tones": func() []tone { return tones },
+		"actor": func(id string) string { return strings.TrimPrefix(id, "spiffe://"+r.TrustDomain+"/") },
+		"join":  strings.Join, "tones": func() []tone { return tones },
 	}).Parse(pageHTML)
 	if err != nil {
 		return nil, err
@@ -114,6 +116,8 @@ func (r *Report) page() *page {
 	}
 	add(&p.Unproven, r.Totals.Declared)
 	add(&p.Unproven, r.Totals.Transition)
+	proven := r.Totals.Inside + r.Totals.Crossing + r.Totals.Exception
+	p.Unbounded = p.Unproven - min(p.Unproven, r.Totals.Bounded-proven)
 	flows := mergeFlows(r.Flows)
 	for _, s := range statuses {
 		own := slices.DeleteFunc(slices.Clone(flows), func(f Flow) bool { return f.status != s })

@@ -8,10 +8,10 @@ import (
 	"github.com/dodona-project/dodona/internal/residency"
 )
 
-// The console imports this file too, so that both classify and name calls alike.
+// The console imports this file too, so that both classify calls and explain gaps alike.
 //
-//go:embed statuses.json
-var statusesJSON []byte
+//go:embed terms.json
+var termsJSON []byte
 
 // A status is what the entries show about a call. The first one that matches applies, and an empty
 // list matches everything.
@@ -26,15 +26,16 @@ type status struct {
 // A tone groups the statuses that the picture draws alike. The most serious is first.
 type tone struct{ Name, Label, Suffix string }
 
-var tones, statuses = func() ([]tone, []*status) {
+var tones, statuses, gapKinds = func() ([]tone, []*status, []gapKind) {
 	var file struct {
 		Tones    []tone
 		Statuses []*status
+		Gaps     []gapKind
 	}
-	if err := json.Unmarshal(statusesJSON, &file); err != nil {
+	if err := json.Unmarshal(termsJSON, &file); err != nil {
 		panic(err) // the file is embedded
 	}
-	return file.Tones, file.Statuses
+	return file.Tones, file.Statuses, file.Gaps
 }()
 
 func statusOf(r residency.Route) *status {

@@ -210,7 +210,7 @@ func TestPageOfATroubledMonth(t *testing.T) {
 	if r.Conclusion != want {
 		t.Errorf("%s\nwant %s", r.Conclusion, want)
 	}
-	for _, text := range []string{want, ">18 left<", "Left without an exception: 18 calls", "Exceptions in force", "Caller in no known region: 52 calls", "7 minutes", "was granted an exception", "Every total is a minimum", "All recorded calls: 3,920"} {
+	for _, text := range []string{want, "include 52 from callers", ">18 crossed<", "Left without an exception: 18 calls", "Exceptions in force", "Caller in no known region: 52 calls", "7 minutes", "was granted an exception", "Every total is a minimum", "All recorded calls: 3,920"} {
 		var found bool
 		_, page, found = strings.Cut(page, text)
 		if !found {
@@ -237,7 +237,7 @@ func TestPageOfTheLargestCluster(t *testing.T) {
 	if len(r.Flows) != 6401 || len(page) > 200<<10 {
 		t.Errorf("%d flows, and a page of %d bytes", len(r.Flows), len(page))
 	}
-	for _, text := range []string{">1 left<", ">4 regions<", "And 6,201 more rows", "<td>service-99</td>"} {
+	for _, text := range []string{">1 crossed<", ">4 regions<", "And 6,201 more rows", "<td>service-99</td>"} {
 		if !strings.Contains(page, text) {
 			t.Errorf("the page lacks %q", text)
 		}

@@ -40,7 +40,7 @@ func BenchmarkMonth(b *testing.B) {
 	archived := c.megabytes(c.path("segments"))
 	for b.Loop() {
 		var dir string
-		measure(b, "fetch", func() { dir = c.fetch() })
+		measure(b, "fetch", func() { dir = c.fetch("--from", "2026-06-01", "--to", strconv.FormatInt(c.now().Unix(), 10)) })
 		measure(b, "verify", func() {
 			if r, _ := c.report(dir, 0, "--boundary", "eu"); r.Totals.Inside != bounded {
 				b.Fatalf("%d calls were verified, want %d", r.Totals.Inside, bounded)
