@@ -11,6 +11,7 @@ import { Flag } from "./pages/flag";
 import { FlagEditor } from "./pages/flag-editor";
 import { Overview } from "./pages/overview";
 import { Plugins } from "./pages/plugins";
+import { Residency } from "./pages/residency";
 import { Rollout } from "./pages/rollout";
 import { Service } from "./pages/service";
 import { failing } from "./query";
@@ -39,6 +40,7 @@ function Content({ path }: { path: string }) {
   }
   if (section === "plugins") return <Plugins />;
   if (section === "egress") return <Egress />;
+  if (section === "residency") return <Residency />;
   if (section === "audit") return <Audit />;
   if (!section || section === "services") return <Overview />;
   return (
@@ -76,7 +78,7 @@ export function Shell({ caller }: { caller: Caller }) {
   const { path } = useStore(route);
   const may = permissions(caller);
   const sections = may.cluster
-    ? (["overview", "egress", "plugins", "audit"] as const)
+    ? (["overview", "egress", "plugins", "residency", "audit"] as const)
     : (["overview", "audit"] as const);
   const active = sections.find((name) => name === path) ?? "overview";
   const role = may.admin ? "Admin" : may.change ? "Deployer" : "Viewer (read-only)";

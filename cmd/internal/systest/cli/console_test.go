@@ -28,6 +28,12 @@ func TestConsole(t *testing.T) {
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/console.test.js"`))
 }
 
+// TestConsoleResidency compares the console's picture of calls with that of the auditor's page.
+func TestConsoleResidency(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/residency.test.js"`))
+}
+
 // TestConsoleSummary chooses the actions of a release's summary, and checks their effect and audit entries.
 func TestConsoleSummary(t *testing.T) {
 	s := consoleSandbox(t)

@@ -27,6 +27,7 @@ function kindOptions(log: string) {
     return [
       ["plugin.", "Plugins"],
       ["apitoken.,token.,svid.,ca.", "Credentials"],
+      ["region.,boundary.,residency.", "Residency"],
       ["store.,audit.,attestation.", "Store and audit"],
     ];
   return [
@@ -35,7 +36,7 @@ function kindOptions(log: string) {
     ["policy.,ingress.,shared.,service.", "Configuration"],
     ["artifact.,release.,deployment.", "Deployments"],
     ["endpoint.", "Endpoints"],
-    ["call.,flag.exposure,xds.,stats.", "Traffic"],
+    ["call.,flag.exposure,xds.,stats.,residency.", "Traffic"],
   ];
 }
 
