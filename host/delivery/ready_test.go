@@ -9,6 +9,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	regiontable "github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/session"
@@ -58,6 +59,29 @@ func blueThenGreen(t *testing.T, instance uint64) *world {
 	w.register("green", 1, 20, "")
 	w.tickTo(stateSucceeded, "", "green=100 blue=0")
 	return w
+}
+
+func TestDeploymentWaitsForEveryBoundary(t *testing.T) {
+	for _, strategy := range []donav1.StartDeploymentRequest_Strategy{recreate, blueGreen} {
+		w := newWorld(t)
+		w.update(func(tx store.Tx) error {
+			table, err := (*regiontable.Table)(nil).With("west", &donav1.Region{Name: "west", Boundary: "eu"}, tx.Now())
+			if err != nil {
+				return err
+			}
+			return table.Save(tx)
+		})
+		w.endpoints("blue", "us", 1)
+		w.endpoints("blue", "west", 1)
+		w.start(deployment(w.release("1", "blue"), strategy))
+		w.tickTo(stateSucceeded, "", "blue=100")
+
+		w.endpoints("green", "us", 2)
+		w.start(deployment(w.release("2", "green"), strategy))
+		w.tickTo(stateWaiting, "no endpoint of green in boundary eu", "blue=100")
+		w.endpoints("green", "west", 1)
+		w.tickTo(stateSucceeded, "", "green=100 blue=0")
+	}
 }
 
 func TestDeploymentWaitsForItsOwnRelease(t *testing.T) {

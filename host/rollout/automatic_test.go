@@ -105,6 +105,9 @@ func (r *releases) run(command string) {
 	if r.runFault(verb, arg) || r.runAccept(verb, arg) || r.runAfterPromotion(verb, arg) {
 		return
 	}
+	if r.runBoundaries(verb, arg) {
+		return
+	}
 	switch verb {
 	case "auto": // on or off
 		r.must(r.plane.SetPolicy(r.ctx, "local:dev", &donav1.SetServicePolicyRequest{Service: svc, HoldNewVariants: new(true)}, nil, nil))

@@ -3,6 +3,7 @@ package reports
 import (
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -21,6 +22,7 @@ type Services interface {
 	// Registration returns nil unless the endpoint is registered. head is Service.Version.
 	Registration(tx store.ReadTx, service, id string, head uint64) (*statev1.PastRegistration, error)
 
+	Plan(tx store.ReadTx, service string) (*statev1.PlanState, error)
 	// DropClosed removes silent endpoints that refuse connections.
 	DropClosed(tx store.Tx, service string, ids []string) error
 
@@ -48,6 +50,7 @@ type CallCounter interface {
 // rolloutCounter is a CallCounter that runs rollouts.
 type rolloutCounter interface {
 	ReportAbandoned(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error
+	ReportBatch(tx store.Tx, batch calls.Batch) error
 	ReportOpen(tx store.Tx, service, reporter string, calls []*donav1.OpenCalls) error
 	Measuring(tx store.ReadTx, service string) (bool, error)
 	WasMeasuring(service string) bool

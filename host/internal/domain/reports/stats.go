@@ -9,6 +9,7 @@ import (
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
+	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -31,7 +32,8 @@ type stats struct {
 	calls, abandoned []*donav1.CallOutcome
 	exposures        []*donav1.Exposure
 	uses             []*donav1.FlagUse
-	zone             string // the caller's
+	zone             string         // the caller's
+	place            *regions.Place // likewise; nil without boundaries
 }
 
 func (s *stats) size() int { return len(s.calls) + len(s.abandoned) + len(s.exposures) + len(s.uses) }
@@ -44,6 +46,7 @@ type Stats struct {
 	Zones     map[string]uint64 // calls by their caller's zone
 
 	abandoned []*donav1.CallOutcome
+	sent      []sent    // empty without boundaries
 	due       time.Time // when they must leave the buffer; zero for the next flush
 }
 
@@ -54,6 +57,9 @@ func (m *Stats) size() int {
 func (m *Stats) add(parts []stats) {
 	for _, s := range parts {
 		m.Calls, m.abandoned = append(m.Calls, s.calls...), append(m.abandoned, s.abandoned...)
+		if s.place != nil && len(s.calls)+len(s.abandoned) > 0 {
+			m.sent = append(m.sent, sent{s.calls, s.abandoned, *s.place, s.zone != ""})
+		}
 		if s.zone != "" {
 			for _, c := range s.calls {
 				increment(&m.Zones, s.zone, uint64(max(c.Count, 1)))
@@ -117,13 +123,13 @@ func (r *Ingester) writeStats(tx store.Tx, service string, parts ...stats) (drop
 
 func (r *Ingester) writeFetchedStats(tx store.Tx, service string, s *Stats) (dropped uint32, err error) {
 	wall := r.o.Wall()
-	if err := r.writeCalls(tx, service, s.Calls, wall); errors.Is(err, store.ErrDamaged) {
+	if err := r.writeCalls(tx, service, s, wall); errors.Is(err, store.ErrDamaged) {
 		dropped += uint32(len(s.Calls))
 	} else if err != nil {
 		return 0, err
 	}
 	if r.rollouts != nil {
-		if err := r.rollouts.ReportAbandoned(tx, service, s.abandoned, wall); errors.Is(err, store.ErrDamaged) {
+		if err := r.countCalls(tx, service, s, true, wall); errors.Is(err, store.ErrDamaged) {
 			dropped += uint32(len(s.abandoned))
 		} else if err != nil {
 			return 0, err
@@ -140,14 +146,14 @@ func (r *Ingester) writeFetchedStats(tx store.Tx, service string, s *Stats) (dro
 	return dropped, r.o.Services.WriteUsage(tx, service, s, wall)
 }
 
-func (r *Ingester) writeCalls(tx store.Tx, service string, calls []*donav1.CallOutcome, wall time.Time) error {
-	if len(calls) == 0 {
+func (r *Ingester) writeCalls(tx store.Tx, service string, s *Stats, wall time.Time) error {
+	if len(s.Calls) == 0 {
 		return nil
 	}
-	if err := r.o.Counter.Report(tx, service, calls, wall); err != nil {
+	if err := r.countCalls(tx, service, s, false, wall); err != nil {
 		return err
 	}
-	return r.o.Services.WriteCalls(tx, service, calls)
+	return r.o.Services.WriteCalls(tx, service, s.Calls)
 }
 
 // bufferStats keeps statistics for a later flushStats.

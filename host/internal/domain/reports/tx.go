@@ -216,6 +216,13 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			return err
 		}
 	}
+	if len(t.regions.Boundaries()) > 0 {
+		place, err := t.placeReporter(r)
+		if err != nil {
+			return err
+		}
+		kept.place = &place
+	}
 	if t.grouped {
 		s.stats, s.delayed = append(s.stats, kept), s.delayed || r.delayed
 		return nil

@@ -14,7 +14,8 @@ func (in *Input) awaitedBoundary() *finding {
 	at := slices.IndexFunc(awaited, func(c *donav1.AnalysisResult) bool {
 		return c.Name == verdict.BoundariesName && c.Provider == verdict.Provider
 	})
-	if !in.live() || at < 0 {
+	gathersEvidence := in.inStep() && len(awaited) > 1
+	if !in.live() || at < 0 || gathersEvidence {
 		return nil
 	}
 	return &finding{

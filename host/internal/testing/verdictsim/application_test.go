@@ -99,7 +99,7 @@ func (s *simulation) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	x.variant = variant
+	x.variant, x.region = variant, regionByPort[req.URL.Port()]
 	x = s.responseOf(x, variant != stable) // later versions behave as the canary does
 	select {
 	case <-time.After(x.latency):

@@ -31,6 +31,8 @@ type exchange struct {
 	json       string            // the response's body
 	faulty     bool              // the response gets faultHeader
 
+	region, from string // of the endpoint and of the proxy, if the scenario has a layout
+
 	variant   string
 	canary    bool
 	lastPage  string        // the variant of the client's previous page

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,8 @@ import (
 
 	"github.com/dodona-project/dodona/builtin/analysis/sequential"
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/internal/domain/reports"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/service"
@@ -100,6 +103,7 @@ type host struct {
 	server   *grpc.Server
 	edit     func(*donav1.CallOutcome) // imitates another kind of caller; may be nil
 
+	regions         sync.Map    // of the callers, by ID
 	omitsRouteWatch atomic.Bool // so that the proxies behave as older ones do
 
 	mu          sync.Mutex
@@ -166,8 +170,9 @@ func (h *host) dial(ctx context.Context, _ string) (net.Conn, error) {
 	return h.listener.DialContext(ctx)
 }
 
-func (h *host) WatchConfig(_ *donav1.WatchConfigRequest, stream donav1.ControlPlane_WatchConfigServer) error {
+func (h *host) WatchConfig(req *donav1.WatchConfigRequest, stream donav1.ControlPlane_WatchConfigServer) error {
 	ctx := stream.Context()
+	h.regions.Store(req.ClientId, req.CallerRegion)
 	changed := h.store.Watch(ctx, h.plane.Source().Prefix(web))
 	for sent := uint64(0); ctx.Err() == nil; {
 		var snapshot *service.Snapshot
@@ -175,6 +180,9 @@ func (h *host) WatchConfig(_ *donav1.WatchConfigRequest, stream donav1.ControlPl
 			snapshot, err = h.plane.Build(tx, web, nil)
 			return err
 		})
+		if err == nil {
+			snapshot = snapshot.ForCaller(req.CallerRegion, netip.Addr{})
+		}
 		if err == nil && h.omitsRouteWatch.Load() {
 			snapshot.Config.RouteWatch = nil
 		}
@@ -198,6 +206,9 @@ func (h *host) ReportStats(ctx context.Context, batch *donav1.StatsBatch) (*dona
 		for _, call := range batch.Calls {
 			h.edit(call)
 		}
+	}
+	if region, found := h.regions.Load(batch.ReporterId); found {
+		ctx = reports.WithOrigin(ctx, presence.Origin{Region: region.(string)})
 	}
 	ack, _, err := h.reports.Take(ctx, service.Reporter{}, batch)
 	return ack, err

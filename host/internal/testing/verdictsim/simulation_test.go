@@ -47,7 +47,8 @@ type scenario struct {
 	patience  time.Duration // after which a client gives up; 0 = never
 	before    time.Duration // how long stable has traffic before the rollout
 
-	proxyCount int // 0 = two
+	proxyCount int     // 0 = two
+	layout     *layout // nil = one region, without a boundary
 
 	// countsHarm also calls the release's respond for requests that were not sent, so it does not
 	// suit a test that records requests there.
@@ -91,6 +92,7 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 			plugins = c.plugins(analyzer{s})
 		}
 		s.host = newHost(t, c.reports, plugins)
+		s.applyLayout()
 		if c.rehearse {
 			must(t, s.store.Update(t.Context(), store.Hard, func(tx store.Tx) error {
 				return s.plane.PutRolloutTemplate(tx, web, c.spec())
@@ -121,8 +123,8 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 func (s *simulation) startProxies() {
 	t := s.t
 	s.proxies = nil
-	for range cmp.Or(s.proxyCount, 2) {
-		client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", "eu"), dona.WithLogger(slog.New(slog.DiscardHandler)))
+	for _, region := range s.proxyRegions() {
+		client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", region), dona.WithLogger(slog.New(slog.DiscardHandler)))
 		must(t, err)
 		t.Cleanup(func() { _ = client.Close() })
 		proxy, err := client.Ingress(dona.IngressConfig{Service: web, Sticky: !s.notSticky, Transport: s})
@@ -180,6 +182,9 @@ func (s *simulation) sendTraffic(limit time.Duration, condition func() bool) {
 		}
 		x := s.prepare(r)
 		proxy := s.proxies[s.random.IntN(len(s.proxies))]
+		if s.layout != nil { // a client always uses the same region
+			proxy, x.from = s.proxies[x.client%len(s.proxies)], s.layout.callers[x.client%len(s.proxies)]
+		}
 		inFlight.Go(func() { s.send(proxy, x) })
 		synctest.Wait() // keeps the order of requests
 	}
