@@ -48,10 +48,10 @@ type host struct {
 	conn    *link.Pool
 	release func() error
 
-	mu      sync.Mutex
-	trusted context.Context // see stay; nil = made when it is asked for
-	doubted context.CancelFunc
-	dialed  time.Time // when a call or a waiting watch last required the connection
+	mu       sync.Mutex
+	trusted  context.Context // see stay; nil = made when it is asked for
+	doubted  context.CancelFunc
+	nextDial time.Time // when a waiting watch may dial; a call postpones it
 }
 
 // MaxHosts is the maximum number of addresses in a target: 16.

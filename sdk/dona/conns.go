@@ -68,7 +68,7 @@ func newConn(address string, o *options) (*link.Pool, error) {
 // api returns a host's control plane once it is connected, with less patience when there
 // is another one to ask.
 func (c *Client) api(ctx context.Context, h *host) (donav1.ControlPlaneClient, error) {
-	h.noteDial()
+	h.postponeDial()
 	switch err := link.Ready(ctx, h.conn.ClientConn, c.another(h)); {
 	case errors.Is(err, link.ErrClosed):
 		return nil, ErrClosed

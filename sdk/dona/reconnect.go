@@ -13,9 +13,11 @@ import (
 	"github.com/dodona-project/dodona/sdk/internal/link"
 )
 
-// While a watch waits and no host is connected, the client dials each host at this interval,
-// plus up to as much again, unless a call has done so.
+// While a watch waits and no host is connected, the client dials each host this long after its
+// previous dial, plus up to as much again.
 const redialInterval = 2500 * time.Millisecond
+
+func redialDelay() time.Duration { return backoff.Jitter(redialInterval, 2*redialInterval) }
 
 // shortWait is a delay that is not worth shortening, such as that of an ordinary failover.
 const shortWait = 500 * time.Millisecond
@@ -85,6 +87,9 @@ func (r *reconnector) applied() {
 func (r *reconnector) wait(ctx context.Context, failed *host, err error, delay time.Duration) *host {
 	if r.worked {
 		r.beginAttempt() // what happened while the watch was open is no news
+		for _, h := range r.client.hosts {
+			h.postponeDial() // or all clients of a host that stops would dial at the same moment
+		}
 	}
 	defer r.beginAttempt()
 	waiting, cancel := context.WithTimeout(ctx, delay)
@@ -154,29 +159,32 @@ func (r *reconnector) awaitConnection(ctx context.Context, h *host) bool {
 		if state == connectivity.Ready {
 			return true
 		}
-		interval, cancel := context.WithTimeout(ctx, backoff.Jitter(redialInterval, 2*redialInterval))
-		changed := h.conn.WaitForStateChange(interval, state)
-		cancel()
-		if !changed && ctx.Err() == nil && !r.otherConnected(h) {
-			h.redial()
+		delay := redialDelay()
+		if !r.otherConnected(h) {
+			delay = h.redial()
 		}
+		interval, cancel := context.WithTimeout(ctx, delay)
+		h.conn.WaitForStateChange(interval, state)
+		cancel()
 	}
 	return false
 }
 
-// redial starts a connection attempt, unless there was one recently.
-func (h *host) redial() {
+// redial starts a connection attempt if one is due, and returns the time until the next. The host
+// keeps that time, so that a watch's new wait does not postpone it.
+func (h *host) redial() time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.dialed) >= redialInterval {
-		h.dialed = time.Now()
+	if !time.Now().Before(h.nextDial) {
+		h.nextDial = time.Now().Add(redialDelay())
 		h.conn.Connect()
 		h.conn.ResetConnectBackoff()
 	}
+	return time.Until(h.nextDial)
 }
 
-func (h *host) noteDial() {
+func (h *host) postponeDial() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.dialed = time.Now()
+	h.nextDial = time.Now().Add(redialDelay())
 }

@@ -73,6 +73,32 @@ func TestIdleWatchResumesWhenAHostIsBack(t *testing.T) {
 	}
 }
 
+// An attempt on the other host, which takes a second, may be in flight when a dial is due.
+func TestIdleWatchDialsEachHostRegularly(t *testing.T) {
+	const longestPause = 6 * time.Second
+	for _, target := range []string{hostA, pair} {
+		synctest.Test(t, func(t *testing.T) {
+			d := deploy(hostA, hostB)
+			d.up(hostA, checkout(7))
+			defer d.downAll()
+			client := slowClient(t, d, target)
+			defer closeClient(t, client)
+			ready(t, client.Service("checkout"))
+			time.Sleep(time.Minute)
+			d.downAll()
+			dialed := d.dialed(hostA)
+			time.Sleep(400 * time.Millisecond)
+			if d.dialed(hostA) > dialed {
+				t.Errorf("%s: dialed without a delay, as every client of that host would", target)
+			}
+			for range 300 {
+				before := d.dialed(hostA)
+				after(t, longestPause, target+": the next dial", func() bool { return d.dialed(hostA) > before })
+			}
+		})
+	}
+}
+
 // watchRejecter accepts connections and reports, but fails watches while code is not OK.
 type watchRejecter struct {
 	*fakeHost
