@@ -1436,7 +1436,7 @@ type Bake struct {
 	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`                                            // only hosts of 0.6.0 set it, and then give the fallback all traffic
 	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`                                     // the deadline passed before the variant was proven
 	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`                                       // an operator promoted the variant with PROMOTE_ALL
-	OwnGate         bool                   `protobuf:"varint,10,opt,name=own_gate,json=ownGate,proto3" json:"own_gate,omitempty"`                     // the comparison was advisory or replaced, so the host's evidence only warns
+	OwnGate         bool                   `protobuf:"varint,10,opt,name=own_gate,json=ownGate,proto3" json:"own_gate,omitempty"`                     // the comparison was advisory, so the host's evidence only warns; 0.8.0 also sets it for a replaced one
 	Untried         uint32                 `protobuf:"varint,11,opt,name=untried,proto3" json:"untried,omitempty"`                                    // how many usual routes have not worked yet
 	UntriedExample  string                 `protobuf:"bytes,12,opt,name=untried_example,json=untriedExample,proto3" json:"untried_example,omitempty"` // one of them, if any has a name
 	unknownFields   protoimpl.UnknownFields

@@ -16,6 +16,8 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
+const ownGateOnlyWarns = "; " + ownCheckDecides + ", so a fault that the host finds only raises an alarm"
+
 // startBake gives the variant that r has promoted a fallback, or ends an earlier bake if r has no
 // bake time. The history must already have the replaced variant on standby.
 func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error {
@@ -34,7 +36,7 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error 
 		Accepted: r.Accepted, SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
 	}
 	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: forced}
-	b.OwnGate = l.GateReplaced || comparison.SelectedAsAdvisory(spec)
+	b.OwnGate = comparison.SelectedAsAdvisory(spec)
 	// With daily releases, one rarely used route would otherwise keep the same fallback for weeks.
 	mostlyUsed := 2*len(record.Evidence.GetUnused()) <= len(record.Evidence.GetUsual())
 	outdated := mostlyUsed && now-l.Bake.GetFallbackSinceMs() >= duration
@@ -126,7 +128,11 @@ func (m *Manager) loadBake(tx store.ReadTx, service string) (*statev1.Bake, erro
 // BakeStatus describes the running bake for the rollout that began it, and for later ones. It is
 // otherwise nil.
 func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.BakeStatus, error) {
-	b, err := m.loadBake(tx, service)
+	if m.Records == nil {
+		return nil, nil
+	}
+	h, err := m.Records.VariantHistory(tx, service)
+	b := h.GetBake()
 	if err != nil || b == nil {
 		return nil, err
 	}
@@ -153,7 +159,9 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 	case b.Forced:
 		protection += "; an operator promoted " + variant + ", so a fault only raises an alarm"
 	case b.OwnGate:
-		protection += "; your own check decides, so a fault that the host finds only raises an alarm"
+		protection += ownGateOnlyWarns
+	case h.GateReplaced:
+		protection += ownGateOnlyWarns + ", unless it is a server error"
 	}
 	return &donav1.BakeStatus{Variant: variant, Fallback: fallback, Unproven: b.Unproven, DeadlineUnix: b.DeadlineMs / 1000, Summary: state + "; " + protection}, err
 }

@@ -100,6 +100,8 @@ func (r release) obstacleFor(f judge.Finding) string {
 		return "load can explain slowness"
 	case r.onlyWarns != "":
 		return r.onlyWarns
+	case r.gateReplaced && f.Symptom != classify.Failure:
+		return ownCheckDecides
 	case r.phase == inStandby && f.Symptom != classify.Failure, r.phase == inStandby && !f.HasReads():
 		return "that requires the bake setting"
 	case !r.mayAct(f):

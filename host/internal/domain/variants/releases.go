@@ -26,6 +26,8 @@ const (
 	maxWarnedStandby = 24 * time.Hour
 	// keyChangeTime is how long callers may still hash their clients with the previous rollout's key.
 	keyChangeTime = 3 * time.Second
+
+	ownCheckDecides = "your own check decides"
 )
 
 type phase int
@@ -46,6 +48,8 @@ type release struct {
 	// The variants that a test may send requests to. Without the first, there are only warnings.
 	reads, writes string
 	deadline      time.Time // until then, a warning keeps the earlier variants running
+	// gateReplaced means that a user's plugin has promoted it, so the host acts only on server errors.
+	gateReplaced bool
 
 	// Only for messages:
 	predecessor string // the variant that it replaced, unless a migration has made that unsuitable
@@ -60,7 +64,8 @@ func (r release) mayAct(f judge.Finding) bool {
 	if f.IsShape() && r.phase != inSteps { // callers may rely on the new shape by now
 		return false
 	}
-	allowed := r.phase != inStandby || f.Symptom == classify.Failure
+	onlyServerErrors := r.phase == inStandby || r.gateReplaced
+	allowed := !onlyServerErrors || f.Symptom == classify.Failure
 	reachable := r.writes != "" || f.HasReads()
 	return r.reads != "" && allowed && reachable
 }
@@ -86,10 +91,11 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 			r.reads = r.writes
 		}
 		// During the steps, a replacement of the gate's plugin gets the proofs and decides about them.
-		mayRollBack := mayMove && !l.GateReplaced
-		if !mayRollBack && r.phase != inSteps || comparison.SelectedAsAdvisory(r.Spec) {
+		r.gateReplaced = l.GateReplaced && r.phase != inSteps
+		blocked := !mayMove && r.phase != inSteps
+		if blocked || l.leavesToOwnCheck(r) {
 			r.reads, r.writes = "", ""
-			r.onlyWarns = "your own check decides"
+			r.onlyWarns = ownCheckDecides
 		}
 		if !mayMove {
 			r.onlyWarns = "a deployment, rollback or restore is in progress"
@@ -97,6 +103,18 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 		all[i] = r
 	}
 	return all, cmp.Or(err, standbyErr, canaryErr, moveErr)
+}
+
+// leavesToOwnCheck reports whether even proven server errors only warn. A replacement of the gate's
+// plugin is not called after the promotion, so the bake setting lets the host act on those.
+func (l *lineup) leavesToOwnCheck(r release) bool {
+	switch {
+	case comparison.SelectedAsAdvisory(r.Spec):
+		return true
+	case r.phase == inBake:
+		return l.Bake.OwnGate
+	}
+	return r.phase == inStandby && r.gateReplaced
 }
 
 // releaseInSteps returns the canary of the running rollout, if the gate compares it.

@@ -30,14 +30,16 @@ func (g tolerantGate) Evaluate(ctx context.Context, provider string, req *plugin
 
 func withTolerantGate(a analyzer) rollout.Analyzer { return tolerantGate{a} }
 
+func withAdvisoryBake(r *donav1.StartRolloutRequest) {
+	withBake(r)
+	r.Analysis = []*donav1.AnalysisQuery{comparison.AdvisoryQuery(), {Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
+}
+
 func TestOwnGateIsNotOverruledInABake(t *testing.T) {
 	replaced := smallSite(team(4, 4, func(*exchange) {}), 1)
 	advisory := replaced
 	replaced.settings, replaced.plugins = withBake, withTolerantGate
-	advisory.settings = func(r *donav1.StartRolloutRequest) {
-		withBake(r)
-		r.Analysis = []*donav1.AnalysisQuery{comparison.AdvisoryQuery(), {Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
-	}
+	advisory.settings = withAdvisoryBake
 	for quote, c := range map[string]scenario{"your dona-compare plugin reported: " + tolerated: replaced, "fixed reported: ": advisory} {
 		t.Run(quote, func(t *testing.T) {
 			c.run(t, func(t *testing.T, s *simulation) {
@@ -82,4 +84,68 @@ func TestReplacedGateDecidesDuringASharedFault(t *testing.T) {
 			t.Errorf("the rollout was held %d times", n)
 		}
 	})
+}
+
+func TestBakeRollsBackServerErrorsUnderAReplacedGate(t *testing.T) {
+	for path, reason := range map[string]string{savePath: `POST /api/posts/\* failed \(500\)`, "/board": `GET /board failed \(500\)`} {
+		c := smallSite(team(6, 6, func(*exchange) {}), 1)
+		c.settings, c.plugins = withBake, withTolerantGate
+		c.run(t, func(t *testing.T, s *simulation) {
+			s.awaitPromotion(canary)
+			time.Sleep(11 * time.Minute)
+			s.expectBake("your own check decides, .* unless it is a server error")
+			var failed atomic.Int64
+			s.release.respond = breaks(path, http.StatusInternalServerError, &failed)
+			s.expectReturn(30*time.Minute, canary, "after the promotion, "+reason)
+			if n := failed.Load(); n > 30 {
+				t.Errorf("%s failed %d times before the rollback", path, n)
+			}
+		})
+	}
+}
+
+func TestTrafficReturnsToTheVersionThatAReplacedGatePassed(t *testing.T) {
+	c := smallSite(team(6, 6, func(*exchange) {}), 1)
+	c.settings, c.plugins = withBake, withTolerantGate
+	c.run(t, func(_ *testing.T, s *simulation) {
+		s.awaitPromotion(canary)
+		s.release.respond = func(x *exchange) {
+			lacksColumn := !x.canary && x.path == savePath
+			x.failIf(lacksColumn || x.canary && x.path == "/board")
+		}
+		s.expectReturn(30*time.Minute, canary, "GET /board failed")
+		s.sendTraffic(30*time.Minute, func() bool { return s.count(rollout.Rollback) < 2 })
+		s.expectServing(canary)
+	})
+}
+
+func TestServerErrorsOnlyWarnWhereOwnCheckDecidesAlone(t *testing.T) {
+	for name, configure := range map[string]func(*scenario){
+		"a replaced gate without a bake": func(c *scenario) {
+			c.settings, c.plugins = withStandby, withTolerantGate
+		},
+		"an advisory comparison with a bake": func(c *scenario) {
+			c.settings = withAdvisoryBake
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := smallSite(team(6, 6, func(*exchange) {}), 1)
+			configure(&c)
+			c.run(t, func(t *testing.T, s *simulation) {
+				s.awaitPromotion(canary)
+				var copies atomic.Int64
+				s.release.respond = func(x *exchange) {
+					x.failIf(x.canary && x.path == "/board")
+					if !x.canary {
+						copies.Add(1)
+					}
+				}
+				s.sendTraffic(20*time.Minute, s.promotionStands)
+				s.expectWarning("^GET /board keeps failing on v2")
+				if n := copies.Load(); n > 0 {
+					t.Errorf("v1 got %d requests", n)
+				}
+			})
+		})
+	}
 }
