@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/judge"
 	"github.com/dodona-project/dodona/internal/shape"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -23,7 +25,7 @@ type Assessment struct {
 	NoControl  bool    `json:"no_control,omitempty"` // the concern arose while stable had no traffic
 	Coverage   string  `json:"coverage,omitempty"`   // how much was measured
 
-	// These describe Comparison.suspected_routes.
+	// These describe Comparison.suspected_routes. One user's refusals only set the first.
 	Suspected    bool `json:"suspected,omitempty"`
 	Failing      bool `json:"failing,omitempty"`       // one has failed in the last minute
 	FailsAgain   bool `json:"fails_again,omitempty"`   // or is expected to fail again
@@ -121,10 +123,13 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Ordinary = mayBlock(f.symptom) && find(c.GetAll().GetCanary(), f.symptom).GetVisitors() == 1
 	}
 	for _, route := range c.GetSuspectedRoutes() {
+		a.Suspected = true
+		if refusesOneUser(c, route) {
+			continue
+		}
 		keepsComing := route.GetRecent() || route.GetRecurring()
 		corroborated := keepsComing && route.GetCorroborated()
 		a.FailsAgain = a.FailsAgain || keepsComing
-		a.Suspected = true
 		a.Failing = a.Failing || route.GetRecent()
 		a.Corroborated = a.Corroborated || corroborated
 		noTest := route.GetOlderCallers() || route.GetSymptom() == classify.Slow.String()
@@ -142,6 +147,15 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		}
 	}
 	return a, f
+}
+
+// refusesOneUser reports whether a route's failures can never cause a rollback, so that waiting is of no
+// use. If it has never worked on the canary while stable keeps serving it, the next user may fail too.
+func refusesOneUser(c *donav1.Comparison, route *donav1.SuspectedRoute) bool {
+	mayRefuseAll := slices.ContainsFunc(c.GetFailedRoutes(), func(f *donav1.FailedRoute) bool {
+		return f.GetRoute() == route.GetRoute() && f.GetSymptom() == route.GetSymptom() && f.GetInterleaved()
+	})
+	return judge.RefusesOneClient(route) && !mayRefuseAll
 }
 
 func failsForSeveral(route *donav1.SuspectedRoute) bool {

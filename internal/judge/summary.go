@@ -81,6 +81,11 @@ func (f Finding) suspectedRoute(canary, stable string, now time.Time) *donav1.Su
 	}
 }
 
+// RefusesOneClient is Finding.IsOneClientsRefusal for a route of a comparison.
+func RefusesOneClient(route *donav1.SuspectedRoute) bool {
+	return !route.GetCorroborated() && route.GetClients() == 1 && isRefusal(classify.ParseSymptom(route.GetSymptom()))
+}
+
 // Summarize adds the routes that are suspected, have only failed or are untested to a rollout's comparison.
 func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time.Time) {
 	for _, f := range r.Evaluate(Question{Ignored: c.Accepted}) {
