@@ -36,13 +36,13 @@ func (p *Plane) Scopes(tx store.ReadTx) ([]string, error) {
 		names[i] = e.Member
 	}
 	// For Scope, which is asked about each.
-	return names, store.Fetch(tx, entries, headKey, urgentKey, removedKey, policyKey)
+	return names, store.Fetch(tx, entries, headKey, policyKey)
 }
 
 // Scope says how a service's endpoints are checked. Its version moves with the
 // head, which every change of an endpoint or of the policy writes.
 func (p *Plane) Scope(tx store.ReadTx, service string) (check.Scope, error) {
-	head, err := p.Head(tx, service)
+	head, err := tx.Get(headKey(service))
 	if err != nil {
 		return check.Scope{}, err
 	}

@@ -28,7 +28,7 @@ func LoadExclusion(tx store.ReadTx, services Services, service, variant string) 
 	instances, err := services.Instances(tx, service, variant)
 	c := &donav1.ConfigSnapshot{Plan: stored.Plan, Residency: policy.GetResidency()}
 	for _, e := range instances {
-		if !e.GetDraining() && !e.GetOut() {
+		if !e.GetDraining() && !e.GetOut() && !e.GetMisplaced() {
 			c.Endpoints = append(c.Endpoints, e.GetEndpoint())
 		}
 	}

@@ -40,7 +40,8 @@ func (m *Manager) eligibleEndpoints(tx store.ReadTx, service, variant string) ([
 	regions := policy.GetResidency().GetAllowedRegions()
 	endpoints = slices.DeleteFunc(endpoints, func(e *statev1.EndpointState) bool {
 		allowed := len(regions) == 0 || slices.Contains(regions, e.GetEndpoint().GetRegion())
-		return e.GetDraining() || e.GetOut() || !allowed
+		excluded := e.GetOut() || e.GetMisplaced()
+		return e.GetDraining() || excluded || !allowed
 	})
 	return endpoints, cmp.Or(policyErr, err)
 }
