@@ -183,6 +183,11 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 		d.serveNotes(current, "v1")
 		d.serveNotes(current, "v2")
 	}
+	if since080(released) {
+		d.enroll("--service till", "till")
+		d.servePages(current, "till", "v1", nil)
+		d.serveBrokenTill(current)
+	}
 	d.enroll("--service checkout", "checkout")
 	a := d.startApp(current, "cache", stable, canary, excluded)
 	d.dona("store check")
@@ -207,6 +212,9 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 			return len(query(d, &donav1.StatusReply{}, "status notes").GetConfig().GetEndpoints()) == 2
 		})
 		d.continueSuspicions(d.startNotesProxy(current, "3fff:0"), &test)
+	}
+	if since080(released) {
+		d.continueCheckAfterPromotion(current)
 	}
 
 	if !sameRouting(a.awaitSplit(25), state.Routed) {
@@ -238,6 +246,9 @@ func (d *deployment) lastingRecords(released version) map[string]proto.Message {
 	}
 	if since070(released) {
 		maps.Copy(records, d.suspicions())
+	}
+	if since080(released) {
+		maps.Copy(records, d.checkAfterPromotion())
 	}
 	return records
 }

@@ -25,15 +25,16 @@ func testUpgradeAfterSetup(t *testing.T, released version) {
 
 // testSavedMachine continues with the versions that a released dona ship has installed.
 func testSavedMachine(t *testing.T, released version) {
+	hasWorker := strconv.FormatBool(since080(released))
 	archive := savedArchive(t, released, "machine", func(t *testing.T, archive string) {
-		runOnMachine(t, "ship-save.sh", []version{released, current}, archive)
+		runOnMachine(t, "ship-save.sh", []version{released, current}, archive, hasWorker)
 	})
-	runOnMachine(t, "ship-continue.sh", []version{current}, archive)
+	runOnMachine(t, "ship-continue.sh", []version{current}, archive, hasWorker)
 }
 
 // runOnMachine runs a script of testdata/setup in private namespaces, where it can install the
 // versions. See machine.sh.
-func runOnMachine(t *testing.T, script string, versions []version, argument string) {
+func runOnMachine(t *testing.T, script string, versions []version, arguments ...string) {
 	for _, tool := range []string{"curl", "ip", "mount", "unshare"} {
 		systest.Tool(t, tool)
 	}
@@ -46,7 +47,7 @@ func runOnMachine(t *testing.T, script string, versions []version, argument stri
 		must(t, err)
 		return path
 	}
-	args := []string{absolute("testdata/setup/" + script), argument}
+	args := append([]string{absolute("testdata/setup/" + script)}, arguments...)
 	for _, v := range versions {
 		name := "released"
 		if v == current {

@@ -85,6 +85,9 @@ func (d *deployment) fill(released version) (checks []func()) {
 	if since060(released) {
 		checks = append(checks, d.storePictures(released), d.storeBake(released))
 	}
+	if since080(released) {
+		checks = append(checks, d.storeCheckAfterPromotion(released))
+	}
 	if since070(released) { // stored last and checked first, because its test expires
 		checks = slices.Insert(checks, 0, d.storeSuspicions(released))
 	}

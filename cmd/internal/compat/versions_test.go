@@ -71,6 +71,9 @@ func since060(v version) bool { return since050(v) && v.name != "0.5.0" }
 // since070 selects the releases with tests of routes, uncaught errors and dona ship.
 func since070(v version) bool { return since060(v) && v.name != "0.6.0" }
 
+// since080 selects the releases with checks after the promotion, persistent paths and workers.
+func since080(v version) bool { return since070(v) && v.name != "0.7.0" }
+
 // eachReleaseIf is eachRelease for the selected releases.
 func eachReleaseIf(t *testing.T, selected func(version) bool, test func(t *testing.T, released version)) {
 	t.Parallel()

@@ -32,6 +32,7 @@ tool() { printf '#!/bin/bash\n%s\n' "$2" >"/usr/sbin/$1"; chmod +x "/usr/sbin/$1
 tool useradd :
 tool chown :
 tool getent '[[ $2 = root || $2 = docker ]] && echo "$2:x:0:0"'
+tool id 'if [[ $1 = -G ]]; then echo 0; else exec /usr/bin/id "$@"; fi'
 tool runuser 'exec "${@:4}"'
 tool install 'while (($#)); do if [[ $1 = -[og] ]]; then shift; else args+=("$1"); fi; shift; done; exec /usr/bin/install "${args[@]}"'
 cp tools/* /usr/sbin/
@@ -49,6 +50,15 @@ await_response() {
   local deadline=$((SECONDS + 90)) body
   until body=$(curl -sS --noproxy '*' "${@:2}" 2>&1) && [ "$body" = "$1" ]; do
     ((SECONDS < deadline)) || fail "${!#} responds with '$body', want '$1'"
+    sleep 0.2
+  done
+}
+
+# await_job TEXT waits until that is the last line that the worker of ship-save.sh has written.
+await_job() {
+  local deadline=$((SECONDS + 90)) job
+  until job=$(tail -n 1 /srv/web/.persist/media+uploads/jobs 2>&1) && [ "$job" = "$1" ]; do
+    ((SECONDS < deadline)) || fail "the worker's last job is '$job', want '$1'"
     sleep 0.2
   done
 }

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Usage: ship-continue.sh ARCHIVE MACHINE-ARGUMENT...
+# Usage: ship-continue.sh ARCHIVE HAS-WORKER MACHINE-ARGUMENT...
 #
 # Starts the machine that ship-save.sh has archived, and continues with the current dona ship.
 set -euo pipefail
 cp "$1" archive.tar.gz
-shift
+has_worker=$2
+shift 2
 . "${0%/*}/machine.sh"
 tar --no-same-owner -xpzf archive.tar.gz -C /
 
@@ -40,9 +41,21 @@ expect_installed() {
   done
 }
 
+# expect_uploads requires that the stable version sees the saved data.
+expect_uploads() {
+  local got
+  if ! $has_worker; then return; fi
+  got=$(dona exec web -- cat media/uploads/{seed,photo})
+  [ "$got" = $'seed of second\nphoto' ] || fail "the persistent path has: $got"
+}
+
 echo "== Start the enabled version with the current programs"
 install_package current
 dona-host operator /var/lib/dona
+if $has_worker; then
+  echo "no job since the upgrade" >>/srv/web/.persist/media+uploads/jobs
+  grep -x 'TimeoutStopSec=.*' /etc/systemd/system/dona-worker-web@.service >stop-timeout
+fi
 dona setup web
 for link in /etc/systemd/system/multi-user.target.wants/web@*; do systemctl start "${link##*/}"; done
 expect_site "third hello"
@@ -52,6 +65,11 @@ dona rollout list web >rollouts
 for label in first image second third undone; do
   grep -qF "$(name $label)" rollouts || fail "the rollouts lack $label: $(cat rollouts)"
 done
+expect_uploads
+if $has_worker; then
+  await_job "third hello: new mail"
+  grep -x 'TimeoutStopSec=.*' /etc/systemd/system/dona-worker-web@.service | diff stop-timeout - || fail "the worker's stop timeout has changed"
+fi
 
 echo "== Repeat the releases"
 expect_result "*\"variant\":\"$(name third)\",\"result\":\"serving\"}" /srv/builds/third --before 'echo ran >>/srv/migrations' --max-wait 90s
@@ -67,14 +85,20 @@ expect_result "*\"pruned\":\[\"$(name old-image)\"\]*" fourth --skip-checks test
 expect_site "fourth hello"
 ! has_image old-image || fail "the image of a pruned version remains"
 has_image image || fail "the image of an installed version is lost"
+if $has_worker; then
+  await_job "fourth hello: new mail"
+  dona setup web --worker none # or each further release would wait for it
+fi
 echo GREETING=welcome >new.env
 expect_result "*\"pruned\":\[\"$(name first)\"\]*" --env-file new.env --skip-checks test --no-fallback
 expect_site "fourth welcome"
 expect_installed image second third undone
+expect_uploads
 
 echo "== Go back to a directory, and to an image that has been deleted"
 ship --back="$(name second)"
 expect_site "second good day"
+expect_uploads
 dona setup web --engine docker
 docker rmi "dona/web:$(name image)"
 docker rmi sha256:image
