@@ -125,3 +125,18 @@ func TestOtherSitemapFormats(t *testing.T) {
 		}
 	}
 }
+
+func TestSitemapURLs(t *testing.T) {
+	for entry, want := range map[string]string{
+		"<![CDATA[https://example.com/a?id=1&section=2&amp;b]]>": "/a?id=1&section=2&amp;b",
+		"https://example.com/a?id=1&section=2&amp;copy=3&#38;b":  "/a?id=1&section=2&copy=3&b",
+		"https://example.com/50%-off.html":                       "/50%25-off.html",
+		"https://example.com":                                    "/",
+		"posts/1#top":                                            "posts/1",
+	} {
+		got := ParseSitemap([]byte("<urlset><url><loc>\n" + entry + "\n</loc></url></urlset>")).Pages
+		if !slices.Equal(got, []string{want}) {
+			t.Errorf("%s gives %q, want %q", entry, got, want)
+		}
+	}
+}

@@ -6,12 +6,14 @@ import (
 	"compress/gzip"
 	"io"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"golang.org/x/net/html"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
+	"github.com/dodona-project/dodona/internal/rehearsal/markup"
 	"github.com/dodona-project/dodona/internal/safepath"
 )
 
@@ -86,10 +88,21 @@ func (s *Sitemap) readXML(text io.Reader, input *io.LimitedReader) {
 			inLocation = false
 		case html.TextToken:
 			if inLocation && input.N > 0 {
-				s.add(list, strings.TrimSpace(string(tokens.Text())))
+				s.add(list, strings.TrimSpace(xmlText(string(tokens.Raw()))))
 			}
 		}
 	}
+}
+
+// entity requires the semicolon. Without it, HTML would also find one in "?id=1&section=2".
+var entity = regexp.MustCompile(`&#?\w+;`)
+
+// xmlText decodes a text token. CDATA is literal.
+func xmlText(raw string) string {
+	if literal, isCDATA := strings.CutPrefix(raw, "<![CDATA["); isCDATA {
+		return strings.TrimSuffix(literal, "]]>")
+	}
+	return entity.ReplaceAllStringFunc(raw, html.UnescapeString)
 }
 
 // formatOf returns the list and the name of the URLs below a root element, which may have a prefix.
@@ -119,17 +132,24 @@ func pageOfEntry(link html.Token) (href string) {
 	return href
 }
 
+// unknownSite stands for the sitemap's own site in a relative entry.
+var unknownSite = &url.URL{Scheme: "https", Host: "sitemap.invalid", Path: "/"}
+
 // add ignores the entries of a second host, whose paths belong to another site.
 func (s *Sitemap) add(list *[]string, location string) {
-	u, err := url.Parse(location)
-	if err != nil || location == "" || len(location) > safepath.MaxURLLen {
+	u := markup.Resolve(unknownSite, location)
+	if u == nil || len(location) > safepath.MaxURLLen {
 		return
+	}
+	entry := u.RequestURI()
+	if u.Host == unknownSite.Host { // the caller resolves it
+		entry, _, _ = strings.Cut(location, "#")
 	}
 	if len(*list) == 0 {
 		s.host = u.Host
 	}
 	if u.Host == s.host {
-		*list = append(*list, u.RequestURI())
+		*list = append(*list, entry)
 	}
 	s.Truncated = len(*list) >= MaxKnown
 }
