@@ -2,8 +2,11 @@ package rehearsal
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"testing"
+
+	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
 func TestManyDifferencesBecomeAPrefix(t *testing.T) {
@@ -27,5 +30,44 @@ func TestManyDifferencesBecomeAPrefix(t *testing.T) {
 	before["/docs/old/kept"], after["/docs/old/kept"] = before["/docs/new"], before["/docs/new"]
 	if got := found(); len(got) != maxNamed+2 {
 		t.Errorf("with a page that still works: got %q", got)
+	}
+}
+
+// Up to 0.7.0, the rehearsal named these differences empty, so accept lists have that name.
+func TestEmptyAlsoAcceptsALoginFormAndARefresh(t *testing.T) {
+	const page = "/docs/a"
+	refreshTo := func(target string) http.HandlerFunc {
+		return respond("text/html", `<meta http-equiv=refresh content="0;url=`+target+`">`)
+	}
+	form := respond("text/html", "<form method=post><input name=user><input type=password></form>")
+	for name, c := range map[string]struct {
+		stable, canary site
+		symptom        string
+		wasEmpty       bool
+	}{
+		"login form":                {nil, site{page: redirect("/members"), "/members": form}, "redirect", true},
+		"refresh to a missing page": {nil, site{page: refreshTo("/typo")}, "not-found", true},
+		"refresh to a login page":   {nil, site{page: refreshTo("/login"), "/login": form}, "redirect", true},
+		"refresh to a denied page":  {nil, site{page: refreshTo("/members"), "/members": status(403)}, "denied", true},
+		"missing page":              {nil, site{page: nil}, "not-found", false},
+		"redirect to a login page":  {nil, site{page: redirect("/login"), "/login": form}, "redirect", false},
+		"refresh to a server error": {nil, site{page: refreshTo("/members"), "/members": status(500)}, "failure", false},
+		"lost target of a refresh":  {site{page: refreshTo("/members"), "/members": document(filler)}, site{page: refreshTo("/members")}, "not-found", false},
+	} {
+		inBothModes(t, name, func(t *testing.T, newTrial func(stable, canary site) *trial) {
+			run := func(accepted string) *pluginv1.EvaluateReply {
+				tr := newTrial(c.stable, c.canary)
+				tr.input.Accepted = []string{accepted}
+				return tr.run(t)
+			}
+			difference := c.symptom + ":GET " + page
+			expect(t, run(difference), pass, "no difference")
+			expect(t, run("empty:GET /docs/b"), breach, "", difference)
+			if reply := run("empty:GET " + page); c.wasEmpty {
+				expect(t, reply, pass, "no difference")
+			} else {
+				expect(t, reply, breach, "", difference)
+			}
+		})
 	}
 }

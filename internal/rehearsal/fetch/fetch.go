@@ -183,7 +183,7 @@ func (v *Variant) follow(ctx context.Context, r *Response, p *Target, limit int6
 				return nil
 			}
 			*r = r.withoutContent()
-			r.endsAtLoginForm, r.refreshed = false, true
+			r.endsAtLoginForm, r.Refreshed = false, true
 		}
 		r.Permanent = !isTemporary
 		if !v.mayFollow(p, r.URL, next) {
@@ -216,6 +216,9 @@ func (v *Variant) newRequest(ctx context.Context, endpoint string, target *url.U
 		header.Set(name, v.explorer.Secret)
 	}
 	req := &http.Request{Method: http.MethodGet, URL: &direct, Host: target.Host, Header: header}
+	if p.usesHEAD {
+		req.Method = http.MethodHead
+	}
 	return req.WithContext(ctx)
 }
 

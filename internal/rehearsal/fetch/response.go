@@ -26,7 +26,7 @@ type Response struct {
 	Unfollowed *url.URL
 	// Permanent reports whether there are redirects, each with status 301 or 308 or by a page's own refresh.
 	Permanent bool
-	refreshed bool // a page that works has led to URL
+	Refreshed bool // a page that works has led to URL
 	requests  int
 	Latency   time.Duration
 
@@ -110,7 +110,7 @@ func (r *Response) Describe() string {
 		return "redirects in a loop"
 	case r.Redirect != nil:
 		return r.DescribeRedirect()
-	case r.refreshed:
+	case r.Refreshed:
 		return fmt.Sprintf("refreshes to %s, which returns %d", discover.Route(r.URL), r.Status)
 	}
 	return fmt.Sprintf("returns %d", r.Status)

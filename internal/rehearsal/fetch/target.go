@@ -16,6 +16,7 @@ type Target struct {
 
 	Robots    *discover.Robots // set if the page was found through a link or a sitemap
 	purpose   browser.Kind     // of an asset
+	usesHEAD  bool             // it is requested without its body
 	First     bool             // it is the site's first page
 	Crawled   bool             // it is neither listed, remembered nor representative
 	LoggedIn  bool             // it is opened with the test account
