@@ -110,8 +110,28 @@ func (v *Variant) testAsset(ctx context.Context, w *View, a Asset) *assetResult 
 	return result
 }
 
+// getAsset sends HEAD for a download or a media file, because a GET may use up a one-time link or
+// generate an archive. A GET follows only to confirm a failure, since some servers reject HEAD.
 func (v *Variant) getAsset(ctx context.Context, endpoint string, a Asset, loggedIn bool, limit int64) Response {
-	return v.Get(ctx, endpoint, a.URL, &Target{Page: &donav1.Page{MediaType: "*/*"}, purpose: purposeOf(a.Kind), LoggedIn: loggedIn}, limit)
+	target := &Target{Page: &donav1.Page{MediaType: "*/*"}, purpose: purposeOf(a.Kind), LoggedIn: loggedIn}
+	isDownload := a.Kind == markup.Download || a.Kind == markup.Media
+	target.usesHEAD = isDownload && !v.explorer.Static
+	first := v.Get(ctx, endpoint, a.URL, target, limit)
+	if !target.usesHEAD || !mayBeBroken(&first) {
+		return first
+	}
+	target.usesHEAD = false
+	second := v.Get(ctx, endpoint, a.URL, target, limit)
+	second.Latency += first.Latency
+	return second
+}
+
+// mayBeBroken reports whether the response to HEAD for a file is a failure, or may be an error page.
+func mayBeBroken(head *Response) bool {
+	if head.Succeeded() {
+		return head.MediaType == MediaHTML
+	}
+	return head.Redirect == nil && !head.Throttled() && !head.Unreachable()
 }
 
 func (v *Variant) requestAsset(ctx context.Context, w *View, a Asset, result *assetResult) {

@@ -138,7 +138,7 @@ func (v *Variant) loadCode(ctx context.Context, w *View) {
 	}
 }
 
-// loadOtherFiles sends up to limit requests. It requires the explore setting.
+// loadOtherFiles requests up to limit files. It requires the explore setting.
 func (v *Variant) loadOtherFiles(ctx context.Context, w *View, selects func(markup.Reference) bool, limit int) {
 	if !w.Explored || w.inSession {
 		return
@@ -149,7 +149,7 @@ func (v *Variant) loadOtherFiles(ctx context.Context, w *View, selects func(mark
 			seen[f.URL.RequestURI()] = true
 		}
 	}
-	requests, latency := v.Requests, w.Loaded.Latency
+	requested, latency := 0, w.Loaded.Latency
 	for _, r := range w.References {
 		if !selects(r) || seen[r.Target] {
 			continue
@@ -159,11 +159,15 @@ func (v *Variant) loadOtherFiles(ctx context.Context, w *View, selects func(mark
 		if a.URL == nil {
 			continue
 		}
-		if v.Requests-requests >= limit || w.Loaded.Latency-latency >= assetTime {
+		if requested >= limit || w.Loaded.Latency-latency >= assetTime {
 			w.Loaded.Incomplete = true
 			return
 		}
+		before := v.Requests
 		result := v.testAsset(ctx, w, a)
+		if v.Requests > before {
+			requested++
+		}
 		if result != nil && result.Redirect == nil && !result.Throttled() {
 			w.Loaded.Files = append(w.Loaded.Files, result.fileOf(w.URL, a))
 		}
