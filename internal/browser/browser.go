@@ -105,7 +105,7 @@ type Page struct {
 	URL        string   `json:"url"`
 	Text       string   `json:"text"`      // visible
 	Truncated  bool     `json:"truncated"` // Text is only its beginning
-	Links      []string `json:"links"`     // without nofollow or an action
+	Links      []string `json:"links"`     // in order and with repetitions, but without nofollow or an action
 	Password   bool     `json:"password"`  // it has a login form
 	Passwords  int      `json:"passwords"` // visible password fields, also of other forms
 	Alerts     []Alert  `json:"alerts"`

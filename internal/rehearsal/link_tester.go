@@ -3,6 +3,7 @@ package rehearsal
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"time"
@@ -51,10 +52,12 @@ func (t *linkTester) deadReplacement(ctx context.Context, p *page, canary *fetch
 	}
 	before, after := nearLinks(stable), nearLinks(canary)
 	addedNames, goneNames := onlyIn(after, before), onlyIn(before, after)
+	if dead := t.deadMerger(ctx, p, canary, addedNames, goneNames); dead != "" {
+		return dead
+	}
 	leavesToCrawl := p.Crawled && t.siteMap.pages < t.siteMap.limit
 	wantsSample := !leavesToCrawl && len(t.tested) < maxNewLinks
-	mayTest := len(t.tested) < maxTested || p.announced
-	mayBeReplaced := len(addedNames) > 1 && len(goneNames) > 0 && mayTest
+	mayBeReplaced := len(addedNames) > 1 && len(goneNames) > 0 && t.mayTest(p)
 	if !wantsSample && !mayBeReplaced {
 		return ""
 	}
@@ -73,6 +76,77 @@ func (t *linkTester) deadReplacement(ctx context.Context, p *page, canary *fetch
 	}
 	t.dead = append(t.dead, dead...)
 	return ""
+}
+
+func (t *linkTester) mayTest(p *page) bool { return len(t.tested) < maxTested || p.announced }
+
+// deadMerger finds a list whose links all lead to one dead URL, as when a template has lost its IDs.
+func (t *linkTester) deadMerger(ctx context.Context, p *page, canary *fetch.View, addedNames, goneNames []string) string {
+	if len(addedNames) == 0 || len(goneNames) < 2 || !t.mayTest(p) {
+		return ""
+	}
+	stable := p.Reference
+	name, replacedNames := mergedLinks(stable, canary, addedNames, goneNames)
+	if len(replacedNames) < 2 {
+		return ""
+	}
+	replaced := t.siteMap.followable(ctx, p, stable, replacedNames)
+	replacedMost := len(replaced) > 1 && 2*len(replaced) > len(nearLinks(stable))
+	if len(replaced) < classify.ManyRoutes && !replacedMost {
+		return ""
+	}
+	dead, _ := t.sample(ctx, t.canary, p, canary, t.siteMap.followable(ctx, p, canary, []string{name}))
+	if len(dead) == 0 {
+		return ""
+	}
+	if _, wereDead := t.sample(ctx, t.stable, p, stable, replaced); wereDead {
+		return ""
+	}
+	return dead[0].Link + ", which " + dead[0].Reason
+}
+
+// mergedLinks returns the added link that takes the place of the most lost ones, and those. It
+// compares their places, because a page may drop a list, and have a new link in its menu and footer.
+func mergedLinks(stable, canary *fetch.View, added, gone []string) (name string, replaced []string) {
+	lost, gained := placesOf(stable, gone), placesOf(canary, added)
+	byName := map[string][]string{}
+	for _, place := range slices.Sorted(maps.Keys(lost)) {
+		counts := map[string]int{}
+		for _, link := range gained[place] {
+			counts[link]++
+		}
+		candidates := distinct(lost[place])
+		// Each of the other added links has replaced a lost one too.
+		left := max(len(candidates)-(len(counts)-1), 0)
+		for link, n := range counts {
+			byName[link] = append(byName[link], candidates[:min(n, left)]...)
+		}
+	}
+	for _, link := range added {
+		if all := distinct(byName[link]); len(all) > len(replaced) {
+			name, replaced = link, all
+		}
+	}
+	return name, replaced
+}
+
+// placesOf groups each occurrence of some of a view's nearLinks by the last other link before it.
+func placesOf(w *fetch.View, names []string) map[string][]string {
+	selected := map[string]bool{}
+	for _, name := range names {
+		selected[name] = true
+	}
+	places := map[string][]string{}
+	place := ""
+	for link := range w.Links() {
+		switch name := nearName(w, link); {
+		case selected[name]:
+			places[place] = append(places[place], name)
+		case name != "":
+			place = name
+		}
+	}
+	return places
 }
 
 // hasSameLinks is a shortcut for the usual change, which leaves the links alone.

@@ -131,6 +131,40 @@ func TestGroupOfDeadLinks(t *testing.T) {
 	expect(t, tr.run(t), breach, "such as /x/pricing, which returns 404", "not-found:GET /")
 }
 
+func TestLinksThatAllLeadToOneMissingPage(t *testing.T) {
+	const dead = "/notes/undefined"
+	list := func(links ...string) site {
+		return site{"/team": pageWith(linksTo(links...)), "/notes/1": pageWith("1"), "/notes/2": pageWith("2"), "/notes/3": pageWith("3")}
+	}
+	notes := list("/", "/about", "/notes/1", "/notes/2", "/notes/3", "/pricing", "/terms")
+	for name, c := range map[string]struct {
+		stable, canary site
+		differs        bool
+	}{
+		"list":                         {notes, list("/", "/about", dead, dead, dead, "/pricing", "/terms"), true},
+		"list with further links":      {list("/notes/1", "/about", "/notes/2", "/about", "/notes/3", "/terms"), list(dead, "/about", dead, "/about", dead, "/terms"), true},
+		"all of two links":             {list("/notes/1", "/notes/2"), list(dead, dead), true},
+		"two of many links":            {notes, list("/", "/about", dead, dead, "/notes/3", "/pricing", "/terms"), false},
+		"one link in place of a list":  {notes, list("/", "/about", dead, "/pricing", "/terms"), false},
+		"new link in other places":     {notes, list(dead, "/", dead, "/about", "/pricing", "/terms", dead), false},
+		"new link beside other items":  {notes, list("/", "/about", "/login", dead, "/wiki", dead, "/company/about/", dead, "/pricing", "/terms"), false},
+		"links that were already dead": {list("/gone/1", "/gone/2", "/gone/3"), list(dead, dead, dead), false},
+		"links to one working page":    {notes, list("/", "/about", "/login", "/login", "/login", "/pricing", "/terms"), false},
+	} {
+		for mode, options := range map[string]Options{"rollout": {}, "compare": {BothVersions: true, Unpaced: true}} {
+			t.Run(name+"/"+mode, func(t *testing.T) {
+				tr := withLinks(c.stable, c.canary)
+				tr.options = options
+				if c.differs {
+					expect(t, tr.run(t), breach, "in place of working ones, such as "+dead+", which returns 404", "not-found:GET /team")
+				} else {
+					expect(t, tr.run(t), pass, "no difference")
+				}
+			})
+		}
+	}
+}
+
 func TestContentLostWithinTheLayout(t *testing.T) {
 	listing := func(count int) site {
 		markup := linksTo("/pricing")

@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/markup"
 	"github.com/dodona-project/dodona/internal/safepath"
 )
 
@@ -30,9 +31,7 @@ func nearLinks(w *fetch.View) (names []string) {
 			continue
 		}
 		seen[name] = true
-		if !link.IsLocal() {
-			name = nameOfAbsolute(w, link.URL(w.URL))
-		}
+		name = nearName(w, link)
 		if name != "" && len(names) < maxLinks {
 			names = append(names, name)
 		}
@@ -40,9 +39,12 @@ func nearLinks(w *fetch.View) (names []string) {
 	return names
 }
 
-// nameOfAbsolute returns "" for a link to another site.
-func nameOfAbsolute(w *fetch.View, link *url.URL) string {
-	switch {
+// nearName returns "" for a link to another site.
+func nearName(w *fetch.View, reference markup.Reference) string {
+	if reference.IsLocal() {
+		return w.NameOf(reference)
+	}
+	switch link := reference.URL(w.URL); {
 	case link == nil:
 		return ""
 	case classify.SameHost(w.URL, link) && !hasWrongScheme(w, link):

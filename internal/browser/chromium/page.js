@@ -108,7 +108,17 @@
   function links(all) {
     const actions = '[rel~="nofollow" i], [download], [data-method], [data-turbo-method], [data-confirm]';
     const urls = select(all, `:is(a, area)[href]:not(${actions})`).map(targetOf);
-    return [...new Set(urls)].filter((url) => url && url.length <= maxURL).slice(0, maxItems);
+    // Repetitions have their own limit, so that they displace no other link.
+    const seen = new Set();
+    const kept = [];
+    for (const url of urls.filter((url) => url && url.length <= maxURL)) {
+      const used = seen.has(url) ? kept.length - seen.size : seen.size;
+      if (used < maxItems) {
+        seen.add(url);
+        kept.push(url);
+      }
+    }
+    return kept;
   }
 
   // isPlain reports whether the body has the browser's own margin and font.
