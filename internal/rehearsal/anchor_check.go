@@ -18,11 +18,12 @@ const (
 	maxDeadAnchors = 500
 )
 
-type anchorLink struct{ target, fragment string }
+type anchorLink struct{ target, anchor string }
 
 type anchorUse struct {
 	anchorLink
-	from     *page // on the canary
+	fragment string // the decoded anchor
+	from     *page  // on the canary
 	source   string
 	versions discover.Versions
 }
@@ -67,16 +68,16 @@ func (c *anchorCheck) addLinks(p *page, name string, w *fetch.View, versions dis
 		if r.Kind != markup.Link || !r.IsLocal() || !markup.NamesAnchor(r.Fragment) {
 			continue
 		}
-		link := anchorLink{r.Target, r.Fragment}
+		link := anchorLink{r.Target, r.Anchor}
 		if r.Target == own { // most are, and work
-			if w.Anchors.Has(r.Fragment) {
+			if w.Anchors.Has(r.Anchor) {
 				continue
 			}
 			link.target = p.URL.RequestURI()
 		}
 		use := c.links[link]
 		if use == nil && len(c.order) < maxAnchorLinks {
-			use = &anchorUse{anchorLink: link}
+			use = &anchorUse{anchorLink: link, fragment: r.Fragment}
 			c.links[link], c.order = use, append(c.order, use)
 		}
 		if use == nil {
@@ -99,8 +100,8 @@ func (c *anchorCheck) finish() {
 			continue
 		}
 		anchors, isKnown := c.pages[c.frontier.Identity(target)]
-		wasDead := use.versions&discover.Stable != 0 && !anchors.stable.Has(use.fragment)
-		if isKnown && !wasDead && !anchors.canary.Has(use.fragment) {
+		wasDead := use.versions&discover.Stable != 0 && !anchors.stable.Has(use.anchor)
+		if isKnown && !wasDead && !anchors.canary.Has(use.anchor) {
 			name := fmt.Sprintf("%.120s#%.120s", safepath.WithoutSecrets(use.target), rules.Printable(use.fragment))
 			c.dead = append(c.dead, report.DeadLink{Page: use.source, Link: name, Reason: "has no such anchor"})
 		}

@@ -16,8 +16,20 @@ import (
 // maxExamples is how many pages a gap in the coverage names.
 const maxExamples = 100
 
-// remedies have the way to include the pages of a cause, for a rollout and for dona compare.
-var remedies = map[cause]struct{ rollout, command string }{
+// A remedy is the way to include some pages, for a rollout and for dona compare.
+type remedy struct{ rollout, command string }
+
+func (r remedy) in(o Options) string {
+	if o.BothVersions {
+		return r.command
+	}
+	return r.rollout
+}
+
+// sitemapRemedy continues the remedy for mayAct.
+var sitemapRemedy = remedy{"; those that the sitemap already has require rehearse_paths", "; those that the sitemap already has require --path"}
+
+var remedies = map[cause]remedy{
 	overLimit:      {"raise explore_pages", "raise --pages"},
 	noTime:         {"exclude slow pages with rehearse_exclude", "leave out slow pages with --exclude"},
 	endedEarly:     {"fix or accept the differences", "fix or accept the differences"},
@@ -69,23 +81,24 @@ func (s *summary) measureCoverage() (c report.Coverage) {
 		if !link.Public {
 			name = ""
 		}
-		s.addGap(&c, cmp.Or(s.siteMap.skipCause(ended, link), s.crawl.ended), name)
+		why := cmp.Or(s.siteMap.skipCause(ended, link), s.crawl.ended)
+		gap := s.addGap(&c, why, name)
+		if why == mayAct && link.InSitemap {
+			gap.Remedy = remedies[why].in(s.options) + sitemapRemedy.in(s.options)
+		}
 	}
 	return c
 }
 
-func (s *summary) addGap(c *report.Coverage, why cause, name string) {
+func (s *summary) addGap(c *report.Coverage, why cause, name string) *report.Gap {
 	at := slices.IndexFunc(c.Skipped, func(g report.Gap) bool { return g.Cause == string(why) })
 	if at < 0 {
-		remedy := remedies[why].rollout
-		if s.options.BothVersions {
-			remedy = remedies[why].command
-		}
-		if why == noTime && s.options.CrawlTime > 0 {
-			remedy += ", or set --pages, which allows more time"
+		advice := remedies[why].in(s.options)
+		if why == noTime && s.isPastCrawlTime() {
+			advice += ", or set --pages, which allows more time"
 		}
 		at = len(c.Skipped)
-		c.Skipped = append(c.Skipped, report.Gap{Cause: string(why), Remedy: remedy, Examples: []string{}})
+		c.Skipped = append(c.Skipped, report.Gap{Cause: string(why), Remedy: advice, Examples: []string{}})
 	}
 	gap := &c.Skipped[at]
 	c.Known++
@@ -93,6 +106,7 @@ func (s *summary) addGap(c *report.Coverage, why cause, name string) {
 	if name != "" && len(gap.Examples) < maxExamples && !slices.Contains(gap.Examples, name) {
 		gap.Examples = append(gap.Examples, name)
 	}
+	return gap
 }
 
 // otherSite returns an origin that has more links than a site with very few, and so may be its name.

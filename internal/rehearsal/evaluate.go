@@ -37,7 +37,8 @@ type Options struct {
 	BothVersions bool
 	// Unpaced is for versions without visitors. Static ones are files, which need no time to start.
 	Unpaced, Static bool
-	// CrawlTime is how long after the start a crawled page may be begun. 0 leaves that to explore_pages.
+	// CrawlTime is how long after the start a crawled page may be begun, once a version has a rate
+	// limit. Otherwise, and with 0, the time depends on explore_pages.
 	CrawlTime time.Duration
 	// IgnoreRobots ignores robots.txt, and a nofollow that applies to a whole page.
 	IgnoreRobots bool

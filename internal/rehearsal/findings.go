@@ -149,9 +149,6 @@ func (f *findings) noteNewPage(p *page, canary *fetch.View) {
 
 // recordDeadFiles lists the files that a page newly refers to, and that never worked.
 func (f *findings) recordDeadFiles(p *page, canary *fetch.View) {
-	if p.isAdded && !p.isLinkedOn(discover.Canary) { // such as a template in a directory
-		return
-	}
 	for _, file := range canary.BrokenFiles() {
 		isOfNewPage := file.IsScript() && !p.Reference.Succeeded()
 		hasOwnNote := isOfNewPage || file.Kind.IsCode() && !p.Crawled
@@ -219,14 +216,16 @@ func (f *findings) finish(ctx context.Context) {
 	f.files.finish(ctx, f.siteMap.baseline.endpoint())
 }
 
-// deadLinks returns and notes those of the samples and of the crawl that are not differences.
+// deadLinks returns and notes those of the samples and of the crawl that are not differences. That
+// includes the links of a page to which no link leads, because a script or a bookmark may.
 func (f *findings) deadLinks() []report.DeadLink {
 	dead := f.comparer.links.dead
 	outcomes := map[string]outcome{}
 	for _, p := range f.ledger.pages {
 		name := f.ledger.nameOf(p)
 		outcomes[name] = p.outcome
-		isDead := p.isMissing && p.isLinkedOn(discover.Canary) && !f.isAccepted(p, classify.NotFound.String())
+		hasLink := p.link != nil && p.link.Linked&discover.Canary != 0
+		isDead := p.isMissing && hasLink && !f.isAccepted(p, classify.NotFound.String())
 		if isDead && (p.link.IsNew() || p.outcome == removed) {
 			dead = append(dead, report.DeadLink{Page: p.link.Source, Link: name, Reason: p.absence})
 		}

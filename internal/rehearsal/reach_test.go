@@ -1,9 +1,12 @@
 package rehearsal
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"testing"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // tracker is an application whose GETs change data. Its trial records every request.
@@ -54,4 +57,74 @@ func TestDeadLinkBeyondTheReachIsNoSkippedPage(t *testing.T) {
 	stable := shop(site{"/": document(linksTo("/a")), "/a": document(linksTo("/b")), "/b": document(filler)})
 	canary := shop(site{"/": document(linksTo("/a", "/missing")), "/a": document(linksTo("/b")), "/b": document(filler)})
 	expect(t, withLinks(stable, canary).run(t), pass, `new link to /missing, which returns 404.*compared \d+ of \d+ known pages$`)
+}
+
+func TestActionInASitemapMustBeListed(t *testing.T) {
+	const page = "/docs/cli/delete"
+	version := func(handler http.HandlerFunc) site {
+		return site{"/sitemap.xml": sitemapOf("urlset", page), page: handler}
+	}
+	inBothModes(t, "manual", func(t *testing.T, newTrial func(stable, canary site) *trial) {
+		tr := newTrial(version(document(filler)), version(status(500)))
+		expect(t, tr.run(t), pass, `; those that the sitemap already has require (--path|rehearse_paths)\)$`)
+
+		tr = newTrial(version(document(filler)), version(status(500)))
+		tr.input.Pages = []*donav1.Page{{Url: "https://example.com" + page, Listed: true}}
+		expect(t, tr.run(t), breach, "returns 500", "failure:GET "+page)
+	})
+}
+
+func TestSitemapWithUnusualURLs(t *testing.T) {
+	for entry, path := range map[string]string{
+		"<![CDATA[https://example.com/item?id=1&section=2]]>": "/item",
+		"https://example.com/50%-off.html":                    "/50%-off.html",
+	} {
+		sitemap := respond("application/xml", "<urlset><url><loc>"+entry+"</loc></url></urlset>")
+		reply := comparisonOf(site{"/sitemap.xml": sitemap, path: document(filler)}, site{"/sitemap.xml": sitemap, path: status(500)}).run(t)
+		if reply.Verdict != breach {
+			t.Errorf("%s: %s", entry, reply.Detail)
+		}
+	}
+}
+
+func TestDownloadsGetOnlyHEADUnlessThatFails(t *testing.T) {
+	files := []string{"/backup/site.zip", "/share/k3/contract.pdf", "/tour.mp4"}
+	version := func(file http.HandlerFunc) site {
+		others := site{}
+		for _, path := range files {
+			others[path] = file
+		}
+		return lastChapter(linksTo(files[:2]...)+"<video src=/tour.mp4></video>", others)
+	}
+	works := respond("application/octet-stream", "%PDF")
+	withHEAD := func(code int, get http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodHead {
+				w.WriteHeader(code)
+				return
+			}
+			get(w, r)
+		}
+	}
+	inBothModes(t, "working", func(t *testing.T, newTrial func(stable, canary site) *trial) {
+		tr := newTrial(version(works), version(works))
+		expect(t, tr.run(t), pass, "no difference")
+		sent := func(method string) []string {
+			return tr.requested(func(r *http.Request) bool { return r.Method == method && slices.Contains(files, r.URL.Path) })
+		}
+		if len(sent(http.MethodGet)) > 0 || !slices.Equal(sent(http.MethodHead), files) {
+			t.Errorf("sent GET for %q, and HEAD for %q", sent(http.MethodGet), sent(http.MethodHead))
+		}
+	})
+	for _, code := range []int{403, 404, 405, 500, 501} {
+		inBothModes(t, fmt.Sprint("HEAD gets ", code), func(t *testing.T, newTrial func(stable, canary site) *trial) {
+			expect(t, newTrial(version(works), version(withHEAD(code, works))).run(t), pass, "requests; compared")
+			reply := newTrial(version(withHEAD(code, works)), version(withHEAD(code, status(404)))).run(t)
+			expect(t, reply, breach, "links to /backup/site.zip, which returns 404", "asset:GET /docs/l")
+		})
+	}
+	inBothModes(t, "error page", func(t *testing.T, newTrial func(stable, canary site) *trial) {
+		expect(t, newTrial(version(works), version(document("Sorry"))).run(t), breach, "which returns HTML", "asset:GET /docs/l")
+		expect(t, newTrial(version(works), version(respond("text/html", "%PDF"))).run(t), pass, "requests; compared")
+	})
 }

@@ -84,7 +84,7 @@ func TestAcceptedFileIsAcceptedOnEveryPage(t *testing.T) {
 	expect(t, tr.run(t), pass, "15 of 15")
 }
 
-func TestOnlyLinksThatVisitorsReachCount(t *testing.T) {
+func TestOnlyLinksThatVisitorsReachFailAVersion(t *testing.T) {
 	run := func(lastLinks ...string) *trial {
 		stale := document(linksTo("/old"))
 		tr := comparisonOf(site{"/old": document("Old"), "/404.html": stale}, lastChapter(linksTo("/z"), site{"/404.html": stale, "/z": document(linksTo("/zz")), "/zz": document(linksTo(lastLinks...))}))
@@ -92,7 +92,7 @@ func TestOnlyLinksThatVisitorsReachCount(t *testing.T) {
 		tr.run(t)
 		return tr
 	}
-	if tr := run("/"); tr.result.Reply.Verdict != pass || len(tr.result.Removed) != 1 || len(tr.result.DeadLinks) > 0 {
+	if tr := run("/"); tr.result.Reply.Verdict != pass || len(tr.result.Removed) != 1 || len(tr.result.DeadLinks) != 1 {
 		t.Errorf("with a link on an unlinked page: %s, %+v", tr.result.Reply.Detail, tr.result.Site)
 	}
 	expect(t, run("/404.html").result.Reply, breach, "GET /old on v2 returns 404; it works on v1; the link is on /404.html", "not-found:GET /old")
@@ -155,17 +155,26 @@ func TestUnusualLinksAreFollowed(t *testing.T) {
 	expect(t, comparisonOf(many, many).run(t), pass, "15 of over 15 known pages")
 }
 
-func TestCrawlTime(t *testing.T) {
-	for name, wrap := range map[string]func() middleware{
-		"slow":         func() middleware { return slowly(1600 * time.Millisecond) },
-		"rate limited": func() middleware { return outage(429, requestsBetween(100, 1e6)) },
-	} {
-		tr := comparisonOf(archive(600, wrap()), archive(600, wrap()))
-		tr.options.CrawlTime = DefaultCrawlTime
-		expect(t, tr.run(t), pass, "pages: "+string(noTime))
-		if tr.took > DefaultCrawlTime+15*time.Second {
-			t.Errorf("%s: took %s of virtual time", name, tr.took)
+func TestSlowSiteIsCrawledToItsEnd(t *testing.T) {
+	for _, latency := range []time.Duration{250 * time.Millisecond, 600 * time.Millisecond, 1600 * time.Millisecond} {
+		version := func(last http.HandlerFunc) site {
+			s := manual(archive(298, slowly(0)))
+			s["/posts/20"], s["/posts/297"] = status(429), last // one such page is no rate limit
+			return s.with(slowly(latency))
 		}
+		tr := comparisonOf(version(document("Post")), version(status(500)))
+		tr.options.CrawlTime = DefaultCrawlTime
+		expect(t, tr.run(t), breach, "^GET /posts/297 on v2 returns 500", "failure:GET /posts/*")
+	}
+}
+
+func TestRateLimitEndsTheCrawlEarly(t *testing.T) {
+	limited := func() site { return archive(600, outage(429, requestsBetween(100, 1e6))) }
+	tr := comparisonOf(limited(), limited())
+	tr.options.CrawlTime = DefaultCrawlTime
+	expect(t, tr.run(t), pass, "pages: "+string(noTime)+".*or set --pages, which allows more time")
+	if tr.took > DefaultCrawlTime+15*time.Second {
+		t.Errorf("took %s of virtual time", tr.took)
 	}
 }
 
@@ -174,4 +183,39 @@ func TestRefreshToAMissingPageNamesIt(t *testing.T) {
 	inBothModes(t, "stub", func(t *testing.T, newTrial func(stable, canary site) *trial) {
 		expect(t, newTrial(nil, stub).run(t), breach, "GET /docs/a on v2 refreshes to /docs/typo, which returns 404", "not-found:GET /docs/a")
 	})
+}
+
+func TestEscapedAnchors(t *testing.T) {
+	headings := map[string]string{ // the ID for each fragment
+		"can-i-bring-a-dog%3F": "can-i-bring-a-dog%3F", "caf%C3%A9": "caf%C3%A9", "q%26a": "q%26a",
+		"größe": "gr%C3%B6%C3%9Fe", "men%C3%BC": "menü", "50%-%C3%BCber": "50%-über",
+	}
+	faq := func(hasLinks, hasIDs bool) site {
+		var own, other string
+		for fragment, id := range headings {
+			if hasLinks {
+				own += linksTo("#" + fragment)
+				other += linksTo("/docs/k#" + fragment)
+			}
+			if hasIDs {
+				own += `<h2 id="` + id + `">Question</h2>`
+			}
+		}
+		return lastChapter(other, site{"/docs/k": document(filler + own)})
+	}
+	for _, c := range []struct {
+		name           string
+		stable, canary site
+		dead           int
+	}{
+		{"added", faq(false, false), faq(true, true), 0},
+		{"removed", faq(true, true), faq(true, false), len(headings)},
+		{"always dead", faq(true, false), faq(true, false), 0},
+	} {
+		tr := comparisonOf(c.stable, c.canary)
+		expect(t, tr.run(t), pass, "no difference")
+		if len(tr.result.DeadAnchors) != c.dead {
+			t.Errorf("%s: got %v, want %d", c.name, tr.result.DeadAnchors, c.dead)
+		}
+	}
 }

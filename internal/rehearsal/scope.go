@@ -37,7 +37,9 @@ func (s *scope) isAccepted(p *page, symptom string) bool {
 	return len(s.accepted) > 0 && classify.Covers(s.accepted, symptom+":"+p.exactName())
 }
 
-// isPastCrawlTime reports whether Options.CrawlTime allows no further crawled page.
+// isPastCrawlTime reports whether Options.CrawlTime allows no further crawled page. A site that is
+// merely slow gets its full time, because a page that is left out may be broken.
 func (s *scope) isPastCrawlTime() bool {
-	return s.options.CrawlTime > 0 && time.Since(s.began) > s.options.CrawlTime
+	isLate := s.options.CrawlTime > 0 && time.Since(s.began) > s.options.CrawlTime
+	return isLate && (s.stable.Pacer.HasRateLimit() || s.canary.Pacer.HasRateLimit())
 }

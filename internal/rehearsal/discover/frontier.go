@@ -58,7 +58,8 @@ type Link struct {
 	Versions Versions // that link to it, list it or have its file
 	// InUse has the versions on which a visitor can reach it from a listed page or a sitemap.
 	InUse      Versions
-	Source     string // a page that has the link, if possible one that is in use on the canary
+	Linked     Versions // on which any page or sitemap has the link, even one that is not in use
+	Source     string   // a page that has the link, if possible one of the canary that is in use
 	Depth      int
 	InSitemap  bool
 	Followable bool // some link to it lacks nofollow
@@ -231,6 +232,12 @@ func (f *Frontier) countOtherSite(origin string) {
 
 // update queues a link again if a new source may allow the caller to request it.
 func (f *Frontier) update(l *Link, from Source, a Anchor) {
+	if !from.Directory {
+		if from.Versions&^l.Linked&Canary != 0 {
+			l.Source = from.Name
+		}
+		l.Linked |= from.Versions
+	}
 	before := *l
 	l.Versions |= from.Versions
 	l.compared = l.compared || from.Compared

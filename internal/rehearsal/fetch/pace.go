@@ -1,8 +1,10 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
+	"net/http"
 	"sync"
 	"time"
 
@@ -32,6 +34,8 @@ type Pacer struct {
 	slowdown    time.Duration   // the pause after the variant has throttled a request
 	rejected    map[string]bool // the URLs of those requests
 	recovered   int             // how many of them have succeeded later
+	limitedURL  string          // the first that got status 429
+	isLimited   bool            // another one got it too
 	next        time.Time
 
 	mu     *sync.Mutex // shared by both variants, like the following
@@ -82,7 +86,19 @@ func (p *Pacer) throttle(r *Response) {
 	if p.rejected == nil {
 		p.rejected = map[string]bool{}
 	}
-	p.slowdown, p.rejected[r.Requested.RequestURI()] = slowInterval, true
+	name := r.Requested.RequestURI()
+	p.slowdown, p.rejected[name] = slowInterval, true
+	if r.Status == http.StatusTooManyRequests {
+		p.limitedURL = cmp.Or(p.limitedURL, name)
+		p.isLimited = p.isLimited || name != p.limitedURL
+	}
+}
+
+// HasRateLimit reports whether the variant has returned status 429 for more than one URL.
+func (p *Pacer) HasRateLimit() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.isLimited
 }
 
 // speedUp keeps one unavailable page from slowing all others. If rejected pages work later, the

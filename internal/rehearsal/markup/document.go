@@ -96,6 +96,7 @@ type Reference struct {
 	// is empty for a link with an empty href.
 	Target   string
 	Fragment string // decoded
+	Anchor   string // the fragment as a URL has it
 	Text     string // of a link; only with Input.Quote
 	Kind     Kind
 	NoFollow bool
@@ -115,11 +116,19 @@ func (r Reference) URL(page *url.URL) *url.URL {
 // Anchors has the sorted hashes of the names that a fragment can select.
 type Anchors []uint32
 
-// Has reports whether a browser finds a place for a fragment.
-func (a Anchors) Has(fragment string) bool {
-	_, found := slices.BinarySearch(a, hashOf(fragment))
-	return found || fragment == "" || strings.EqualFold(fragment, "top")
+// Has reports whether a browser finds a place for a Reference's Anchor. It tries that as it is, and
+// then decoded.
+func (a Anchors) Has(anchor string) bool {
+	decoded := decodeFragment(anchor)
+	return a.hasName(anchor) || a.hasName(decoded) || isTop(decoded)
 }
+
+func (a Anchors) hasName(name string) bool {
+	_, found := slices.BinarySearch(a, hashOf(name))
+	return found
+}
+
+func isTop(fragment string) bool { return fragment == "" || strings.EqualFold(fragment, "top") }
 
 // NamesAnchor is false for the fragments that scripts or the browser interpret, such as #/orders,
 // #page=2 and #:~:text=rye.

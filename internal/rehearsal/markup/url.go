@@ -76,14 +76,41 @@ func (r *resolver) resolve(reference string) (resolved Reference, ok bool) {
 		return resolved, false
 	}
 	rest, fragment, _ := strings.Cut(strings.Trim(reference, " \t\r\n\f"), "#")
-	resolved.Fragment = fragment
-	if decoded, err := url.PathUnescape(fragment); err == nil {
-		resolved.Fragment = decoded
-	}
+	resolved.Fragment, resolved.Anchor = decodeFragment(fragment), escapeFragment(fragment)
 	if resolved.Target = r.join(rest); resolved.Target == "" {
 		resolved.Target = r.parse(rest + "#") // a space before the fragment is part of the URL
 	}
 	return resolved, resolved.Target != "" && len(resolved.Target) <= MaxURL
+}
+
+// escapeFragment applies the URL standard, which keeps existing escapes.
+func escapeFragment(fragment string) string {
+	needsEscape := func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune("\"<>`", c) }
+	if !strings.ContainsFunc(fragment, needsEscape) {
+		return fragment
+	}
+	var escaped []byte
+	for _, c := range []byte(fragment) {
+		if needsEscape(rune(c)) {
+			escaped = fmt.Appendf(escaped, "%%%02X", c)
+		} else {
+			escaped = append(escaped, c)
+		}
+	}
+	return string(escaped)
+}
+
+var escapes = regexp.MustCompile(`(%[[:xdigit:]]{2})+`)
+
+// decodeFragment keeps a lone "%", as browsers do.
+func decodeFragment(fragment string) string {
+	if !strings.Contains(fragment, "%") {
+		return fragment
+	}
+	return escapes.ReplaceAllStringFunc(fragment, func(escaped string) string {
+		decoded, _ := url.PathUnescape(escaped) // the pattern matches only valid escapes
+		return decoded
+	})
 }
 
 // parse applies the URL standard. It returns "" for an invalid URL.
