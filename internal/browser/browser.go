@@ -131,6 +131,7 @@ type Events struct {
 	// Exceptions and LoggedErrors came before any withheld request failed, so that did not cause them.
 	Exceptions       []string
 	LoggedErrors     int
+	ConsoleErrors    []string // the distinct texts of LoggedErrors
 	CaughtExceptions []string // the Error objects among LoggedErrors
 	LateExceptions   []string
 

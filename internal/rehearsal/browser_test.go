@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -135,6 +136,7 @@ func TestRenderedPages(t *testing.T) {
 		{"both need a local API", localAPI, localAPI, string(withheld)},
 		{"after a call with an action word", afterCall(`"/api/auth/verify"`, showText), afterCall(`"/api/auth/verify"`, showText+"null.price"), "exception: throws TypeError"},
 		{"caught by a framework", styled("<button>Buy</button>", ""), runs(showText + logged), "exception: loses content after TypeError: no price"},
+		{"links to one missing page", site{"/": htmlWith(linksTo("/a", "/b", "/c")), "*": document(filler)}, site{"/": htmlWith(linksTo("/d", "/d", "/d"))}, "not-found: has dead links"},
 		{"transparent", nil, styled("", "body{opacity:0}"), "empty: shows a blank window"},
 
 		{"harmless logged error", nil, runs(showText + logged), "works"},
@@ -169,6 +171,85 @@ func TestRenderedPages(t *testing.T) {
 			}
 			if !regexp.MustCompile("^" + c.want).MatchString(got) {
 				t.Errorf("got %q with the notes %v, want %q", got, r.ledger.allNotes(), c.want)
+			}
+		})
+	}
+}
+
+func TestConsoleErrorIsANote(t *testing.T) {
+	b := browsertest.Start(t)
+	t.Parallel()
+	logs := func(arguments string) site { return runs(showText + "console.error(" + arguments + ")") }
+	crowded := logs(`"no key"`)
+	crowded["/"] = htmlWith(`<p class=error>Sorry</p><img src=/logo.svg>` + linksTo("/typo"))
+	crowded["/robots.txt"] = status(500)
+	for _, c := range []struct {
+		name           string
+		stable, canary site
+		want           string
+	}{
+		{"caught exception", nil, logs(`"Cannot start", new TypeError("no price")`), "GET / on v2 throws TypeError: no price"},
+		{"text", nil, logs(`"Cannot start:", 42, "\x1b[2J"`), "GET / on v2 logs Cannot start: 42  [2J"},
+		{"after other notes", site{"/robots.txt": status(500)}, crowded, "GET / on v2 logs no key"},
+		{"old error", logs(`"no key for build 17"`), logs(`"no key for build 18"`), ""},
+		{"after a withheld request", nil, runs(showText + `fetch("/seen", {method: "POST"}).catch(console.error)`), ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			reply := (&trial{stable: scripted(c.stable), canary: scripted(c.canary)}).runInBrowser(t, b)
+			expect(t, reply, pass, "^no difference on 1 page")
+			if got := ConsoleError(reply.Detail); got != c.want || strings.Count(reply.Detail, "no price") > 1 {
+				t.Errorf("got %q from %q, want %q", got, reply.Detail, c.want)
+			}
+		})
+	}
+}
+
+// A busyBrowser requests a page and its script, and then reports what it is told to.
+type busyBrowser struct{ shows browser.Page }
+
+func (b busyBrowser) NewTab() (browser.Tab, error) { return b, nil }
+
+func (busyBrowser) Close() {}
+
+func (b busyBrowser) Open(v browser.Visit) (*browser.Page, error) {
+	page, err := url.Parse(v.URL)
+	if err != nil {
+		return &b.shows, err
+	}
+	v.Handler(context.Background(), &browser.Request{Kind: browser.Document, Method: http.MethodGet, URL: page, Header: http.Header{}})
+	script := page.ResolveReference(&url.URL{Path: "/app.js"})
+	v.Handler(context.Background(), &browser.Request{Kind: browser.Script, Method: http.MethodGet, URL: script, Header: http.Header{}})
+	return &b.shows, nil
+}
+
+func TestPageThatTheBrowserGivesUpOn(t *testing.T) {
+	unresponsive := browser.Page{Events: browser.Events{Crash: "does not respond in a browser"}}
+	unfinished := func(text string) browser.Page {
+		return browser.Page{Text: text, Events: browser.Events{Unfinished: true}}
+	}
+	lateScript, withText := site{"/app.js": hang}, site{"/": htmlWith(filler)}
+	for name, c := range map[string]struct {
+		shows          browser.Page
+		stable, canary site
+		hasProblem     bool
+	}{
+		"no response":           {unresponsive, nil, nil, true},
+		"still loading":         {unfinished("Loading"), nil, nil, true},
+		"script times out":      {browser.Page{Text: "Loading"}, lateScript, lateScript, true},
+		"loading with its text": {unfinished(filler), nil, nil, false},
+		"text in the markup":    {unresponsive, withText, withText, false},
+		"fix":                   {unresponsive, site{"/": status(500)}, nil, false},
+	} {
+		inBothModes(t, name, func(t *testing.T, newTrial func(stable, canary site) *trial) {
+			tr := newTrial(nil, nil)
+			tr.stable, tr.canary, tr.options.Browser = scripted(c.stable), scripted(c.canary), busyBrowser{c.shows}
+			tr.input.Explore, tr.input.Exclude = "browser", []string{"/about", "/api"}
+			reply := tr.run(t)
+			if reply.Verdict != pass || c.hasProblem && reply.Value != 1 {
+				t.Errorf("a rollout would not continue as usual: %v, %v: %s", reply.Verdict, reply.Value, reply.Detail)
+			}
+			if got := tr.result.LoadProblem; strings.Contains(got, "/ did not load in the browser") != c.hasProblem {
+				t.Errorf("got the problem %q, with %s", got, reply.Detail)
 			}
 		})
 	}

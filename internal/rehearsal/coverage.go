@@ -43,6 +43,7 @@ var remedies = map[cause]remedy{
 	emptyPage:      {"list pages that have content in rehearse_paths", "check the host name that the application expects, and set it with --site"},
 	noBrowser:      {"use explore: browser", "install Chromium, and use --explore browser"},
 	notOpened:      {"list them in rehearse_paths", "list them with --path"},
+	notLoaded:      {"check the load on the host and on both versions", "repeat the command on a less busy machine"},
 	confidential:   {"list them in rehearse_paths", "list them with --path"},
 	sparedStable:   {"run dona compare", ""},
 	withheld:       {"list their API in rehearse_paths, if it accepts GET", "list their API with --path, if it accepts GET"},

@@ -15,8 +15,10 @@ const (
 	maxNamed = 8
 	// maxInReply is the limit of EvaluateReply.differences.
 	maxInReply = 16
-	// maxNotes is how many notes the detail has.
+	// maxNotes is how many notes the detail has, apart from the first console error.
 	maxNotes = 2
+
+	notePrefix = "; note: "
 )
 
 func passed(pages int, detail string) *pluginv1.EvaluateReply {
@@ -43,13 +45,28 @@ func (s *summary) pass() *pluginv1.EvaluateReply {
 		detail += fmt.Sprintf("; %s could not be compared (%s)", report.Plural(n, "page"), causes)
 	}
 	notes := s.ledger.allNotes()
-	for _, n := range notes[:min(len(notes), maxNotes)] {
-		detail += "; note: " + n.text
+	shown := slices.Clone(notes[:min(len(notes), maxNotes)])
+	if at := slices.IndexFunc(notes, note.isConsoleError); at >= maxNotes { // for ConsoleError
+		shown = append(shown, notes[at])
 	}
-	if more := len(notes) - maxNotes; more > 0 {
+	for _, n := range shown {
+		detail += notePrefix + n.text
+	}
+	if more := len(notes) - len(shown); more > 0 {
 		detail += "; " + report.Plural(more, "more note")
 	}
 	return passed(working, detail+s.describeCoverage())
+}
+
+// ConsoleError returns the note in a passed rehearsal's detail about an error that only the canary
+// logs, such as "GET / on v2 logs no key", or "".
+func ConsoleError(detail string) string {
+	for _, text := range strings.Split(detail, notePrefix)[1:] {
+		if found, _, isError := strings.Cut(text, consoleMark); isError {
+			return found
+		}
+	}
+	return ""
 }
 
 // isPartlyCompared reports whether a page has the same status and files, but its content was not seen.

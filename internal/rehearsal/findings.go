@@ -85,6 +85,23 @@ func (f *findings) noteCompared(p *page, canary *fetch.View) {
 	if message != "" && !f.isAccepted(p, comparison.NewException) {
 		f.ledger.notePage(p, urgent, f.hideCredentials(rules.DescribeError(message, p.mayQuote())))
 	}
+	logged := rules.NewConsoleError(f.comparer.pairOf(p, canary))
+	if logged != "" && !f.isAccepted(p, comparison.NewException) {
+		f.noteConsoleError(p, canary, logged)
+	}
+}
+
+// noteConsoleError names the first page that logs an error, and quotes only a public one.
+func (f *findings) noteConsoleError(p *page, canary *fetch.View, text string) {
+	what := "logs "
+	if slices.Contains(canary.Shown.CaughtExceptions, text) {
+		what = "throws "
+	}
+	what += f.hideCredentials(rules.Printable(text))
+	if !p.mayQuote() {
+		what = "logs an error"
+	}
+	f.ledger.noteOnce(p, what+consoleMark)
 }
 
 func (f *findings) recordFirstMatch(ctx context.Context, p *page, canary *fetch.View) {

@@ -30,6 +30,11 @@ type note struct {
 	rank       rank
 }
 
+// consoleMark ends the note about an error that only the canary logs.
+const consoleMark = " (a new console error)"
+
+func (n note) isConsoleError() bool { return n.page != "" && strings.HasSuffix(n.text, consoleMark) }
+
 // A ledger has the pages of a run, and its notes. Only its method settle gives a page an outcome.
 type ledger struct {
 	*scope
@@ -73,7 +78,10 @@ func (l *ledger) notePage(p *page, r rank, what string) {
 
 // noteOnce names only the first page of the canary that has a fault.
 func (l *ledger) noteOnce(p *page, what string) {
-	if !slices.ContainsFunc(l.notes[ordinary], func(n note) bool { return strings.HasSuffix(n.text, what) }) {
+	isSame := func(n note) bool {
+		return strings.HasSuffix(n.text, what) || strings.HasSuffix(n.text, what+consoleMark)
+	}
+	if !slices.ContainsFunc(l.notes[ordinary], isSame) {
 		l.notePage(p, ordinary, what)
 	}
 }

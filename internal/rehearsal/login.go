@@ -22,7 +22,7 @@ const loginFailed = "explore_login failed, because "
 
 // LoginProblem returns the part of a passed rehearsal's detail that reports a failed login, or "".
 func LoginProblem(detail string) string {
-	_, notes, _ := strings.Cut(detail, "; note: ")
+	_, notes, _ := strings.Cut(detail, notePrefix)
 	first, _, _ := strings.Cut(notes, "; ")
 	if !strings.HasPrefix(first, loginFailed) {
 		return ""

@@ -124,16 +124,19 @@ func causeOf(w *fetch.View) cause {
 
 // unseenCause returns why a response without a loss does not show that the page works, or "".
 func (l *ledger) unseenCause(p *page, canary *fetch.View) cause {
+	needsBrowser := canary.IsShell() || discover.HasInnerRoute(p.URL)
 	switch {
 	case leadsToLogin(p, canary), l.repeatsLoginForm(p, canary):
 		return loginRequired
 	case !l.explorer.Explores:
 		return ""
+	case needsBrowser && canary.FailedToLoad():
+		return notLoaded
 	case canary.IsRendered() && canary.Shown.Lacks != "":
 		return withheld
 	case canary.IsEmpty():
 		return emptyPage
-	case canary.IsRendered(), !canary.IsShell() && !discover.HasInnerRoute(p.URL):
+	case canary.IsRendered(), !needsBrowser:
 		return ""
 	case l.explorer.Browser == nil:
 		return noBrowser

@@ -42,6 +42,7 @@ const (
 	emptyPage         cause = "empty page"
 	noBrowser         cause = "shows its content only in a browser"
 	notOpened         cause = "over the browser's page limit"
+	notLoaded         cause = "did not load in the browser"
 	overLimit         cause = "over the page limit"
 	excluded          cause = "excluded"
 	mayAct            cause = "the URL suggests an action or has a token"

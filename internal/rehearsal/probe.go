@@ -118,6 +118,8 @@ func (c *confirmation) evaluate(ctx context.Context, t *probe, canary *fetch.Vie
 	c.siteMap.addLinks(p, canary)
 	switch {
 	case ctx.Err() != nil, !known:
+	case found == rules.NotSent && canary.Shown.Unfinished:
+		c.skip(t, notLoaded)
 	case found == rules.NotSent:
 		c.skip(t, withheld)
 	case found != nil && c.explain(ctx, t, found, canary):

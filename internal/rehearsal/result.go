@@ -19,7 +19,7 @@ type summary struct {
 
 func (s *summary) result(ctx context.Context, reply *pluginv1.EvaluateReply) *report.Result {
 	result := &report.Result{
-		Reply: reply, BrowserFailed: s.explorer.Err != nil, LoginProblem: s.login.problem,
+		Reply: reply, BrowserFailed: s.explorer.Err != nil, LoginProblem: s.login.problem, LoadProblem: s.loadProblem(),
 		Working: s.ledger.working(), OtherSite: s.otherSite(), BasePath: s.findings.basePath, Protected: s.protectedVariants(),
 		Site: report.Site{
 			Coverage: s.coverage, DeadLinks: s.findings.dead, Changed: s.findings.changes.List(),
@@ -29,7 +29,8 @@ func (s *summary) result(ctx context.Context, reply *pluginv1.EvaluateReply) *re
 	for _, n := range s.ledger.allNotes() {
 		result.Notes = append(result.Notes, n.text)
 		if n.page != "" {
-			result.PageNotes = append(result.PageNotes, report.PageNote{Page: n.page, Note: n.text, Urgent: n.rank == urgent})
+			entry := report.PageNote{Page: n.page, Note: n.text, Urgent: n.rank == urgent, Logged: n.isConsoleError()}
+			result.PageNotes = append(result.PageNotes, entry)
 		}
 	}
 	for _, p := range s.ledger.pages {
@@ -44,6 +45,15 @@ func (s *summary) result(ctx context.Context, reply *pluginv1.EvaluateReply) *re
 	s.addPictures(ctx, result)
 	reply.Evidence = result.Evidence()
 	return result
+}
+
+// loadProblem does not affect the reply, because a rollout still judges the version by its traffic.
+func (s *summary) loadProblem() string {
+	pages := s.ledger.pagesWhere(func(p *page) bool { return p.cause == notLoaded && !p.failsOnStable })
+	if len(pages) == 0 || len(s.ledger.working()) > 0 {
+		return ""
+	}
+	return fmt.Sprintf("no page was compared, because %s %s; %s", s.ledger.nameOf(pages[0]), notLoaded, remedies[notLoaded].in(s.options))
 }
 
 // list adds a page to the lists that it belongs in.

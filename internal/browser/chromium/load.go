@@ -3,6 +3,7 @@ package chromium
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
@@ -120,14 +121,30 @@ func (l *load) noteException(details *runtime.ExceptionDetails) {
 	addException(list, text)
 }
 
-// noteLoggedError finds the exceptions that a framework has caught, and passed to console.error.
+// noteLoggedError records a call of console.error, and the exceptions that a script or a framework has
+// caught and passed to it. The first of those is the call's text.
 func (l *load) noteLoggedError(arguments []*runtime.RemoteObject) {
 	l.events.LoggedErrors++
+	var exception string
+	var words []string
 	for _, argument := range arguments {
 		if argument.Subtype == "error" {
 			addException(&l.events.CaughtExceptions, argument.Description)
+			exception = cmp.Or(exception, argument.Description)
 		}
+		words = append(words, textOf(argument))
 	}
+	if text := cmp.Or(exception, strings.TrimSpace(strings.Join(words, " "))); text != "" {
+		addException(&l.events.ConsoleErrors, text)
+	}
+}
+
+func textOf(value *runtime.RemoteObject) string {
+	var text string
+	if json.Unmarshal(value.Value, &text) != nil {
+		return cmp.Or(value.Description, string(value.Value))
+	}
+	return text
 }
 
 func addException(list *[]string, text string) {

@@ -62,6 +62,7 @@ type relay struct {
 	loginStatus int // of the latest of those
 	data        map[string]*View
 	problems    map[string]string // by URL
+	lateScript  bool              // one of its own scripts has timed out
 	code        uint32            // the sum of the checksums of its own scripts and style sheets
 	// undelivered is a request for the page's own script or data, and doubtful one that may be.
 	undelivered, doubtful string
@@ -206,6 +207,10 @@ func (y *relay) ownFile(ctx context.Context, r *browser.Request) *browser.Respon
 	case errors.Is(err, ErrNotRelayed), got.Status == http.StatusTooManyRequests:
 		y.noteUndelivered(r)
 		return nil
+	case r.Kind == browser.Script && errors.Is(err, context.DeadlineExceeded):
+		y.mu.Lock()
+		y.lateScript = true
+		y.mu.Unlock()
 	case got.Status != http.StatusOK:
 	case y.inspect(r, got) && isStatic:
 		y.variant.files.put(y.cacheKey(r.URL), got)

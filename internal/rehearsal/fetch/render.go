@@ -3,6 +3,7 @@ package fetch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -26,6 +27,7 @@ type Rendering struct {
 	Errors      []string
 	Code        uint32 // identifies its own scripts and style sheets
 	Lacks       string // a request for its content that was not sent
+	lateScript  bool   // one of its own scripts has timed out
 	Files       []File
 	NotSent     []File
 	Data        map[string]*View // the responses to its API calls, by the key of the file
@@ -38,6 +40,18 @@ func (w *View) IsHTML() bool { return w.Succeeded() && w.MediaType == MediaHTML 
 // IsRendered reports whether the browser has shown the page's content.
 func (w *View) IsRendered() bool {
 	return w.Shown != nil && w.Shown.Crash == "" && w.Shown.Document.IsHTML()
+}
+
+// FailedToLoad reports whether the browser has given up on a page before it showed its text.
+func (w *View) FailedToLoad() bool {
+	s := w.Shown
+	switch {
+	case s == nil:
+		return false
+	case !w.IsRendered():
+		return s.Crash != "" || errors.Is(s.Document.Err, context.DeadlineExceeded)
+	}
+	return (s.Unfinished || s.lateScript) && s.VisibleText.Length < markup.MinText/4
 }
 
 // Render opens the page of a view in the browser, if that applies.
@@ -84,6 +98,7 @@ func (v *Variant) open(ctx context.Context, tab browser.Tab, via *relay, visit b
 	s.url = cmp.Or(near(via.start, discover.Resolve(via.start, s.URL)), via.start)
 	s.Document.Shorten()
 	s.VisibleText, s.Code, s.Lacks = markup.TextOf(s.Text), via.code, via.undelivered
+	s.lateScript = via.lateScript
 	if s.VisibleText.Length < markup.MinText/4 {
 		s.Lacks = cmp.Or(s.Lacks, via.doubtful)
 	}
@@ -113,11 +128,22 @@ func (s *Rendering) rememberFaults() {
 	for _, exception := range s.AllExceptions() {
 		s.Faults[SignatureOf(exception)] = true
 	}
+	for _, text := range s.ConsoleErrors {
+		s.Faults[consoleKey(text)] = true
+	}
 	for _, f := range s.Files {
 		if f.Status == http.StatusNotFound {
 			s.Faults[f.Key()] = true
 		}
 	}
+}
+
+// consoleKey keeps a logged text from excusing an exception with the same words.
+func consoleKey(text string) string { return "console: " + SignatureOf(text) }
+
+// KnowsError reports whether any page of the variant has logged or thrown an error like this one.
+func (s *Rendering) KnowsError(text string) bool {
+	return s.Faults[consoleKey(text)] || s.Faults[SignatureOf(text)]
 }
 
 // Withholds reports whether a request of this page on the route of a file was not sent.

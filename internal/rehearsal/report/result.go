@@ -13,6 +13,7 @@ type Result struct {
 	Reply         *pluginv1.EvaluateReply
 	BrowserFailed bool
 	LoginProblem  string // why the pages behind the login were not compared
+	LoadProblem   string // why no page was compared, if the browser gave up on one that stable serves
 
 	Differences []Difference
 	Accept      []string // covers all Differences
@@ -51,6 +52,7 @@ type Site struct {
 type PageNote struct {
 	Page, Note string
 	Urgent     bool // it comes first, as a new error message does
+	Logged     bool // it is about a new console error
 }
 
 // A ChangedFile is a style sheet, script, image or download that works on both versions, with

@@ -112,6 +112,21 @@ func caughtException(p Pair) *Loss {
 	return &Loss{Symptom: comparison.NewException, What: "loses content after " + Printable(after.CaughtExceptions[at])}
 }
 
+// NewConsoleError returns the first error that only the canary's page logs, or "". That alone is no
+// loss, because pages also log harmless errors.
+func NewConsoleError(p Pair) string {
+	if !p.Stable.IsRendered() || !p.Canary.IsRendered() {
+		return ""
+	}
+	before, after := p.Stable.Shown, p.Canary.Shown
+	at := slices.IndexFunc(after.ConsoleErrors, func(text string) bool { return !before.KnowsError(text) && p.isUnknown(text) })
+	lacksStream := after.Streams && !before.Streams
+	if at < 0 || lacksStream {
+		return ""
+	}
+	return after.ConsoleErrors[at]
+}
+
 // blankWindow finds text that is in the window, but that a visitor cannot see for any reason.
 func blankWindow(stable, canary *fetch.View) *Loss {
 	if stable.Shown.Blank || !canary.Shown.Blank || !canary.Shown.TextInWindow {

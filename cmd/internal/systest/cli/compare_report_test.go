@@ -149,3 +149,48 @@ func TestCompareWorkflowUpdatesOnlyItsOwnComment(t *testing.T) {
 		t.Errorf("got the comments %q, want %q", pr.bodies, want)
 	}
 }
+
+func TestCompareNamesDeadLinksOnPagesThatNoLinkLeadsTo(t *testing.T) {
+	for first, markup := range map[string]string{"index.html": `<script>location.replace("/en/")</script>`, "about.html": "<p>About us"} {
+		s := newSandbox(t)
+		const menu = "<a href=a.html>A</a> <a href=b.html>B</a>"
+		s.writeVersions(map[string]string{
+			first: markup, "en/index.html": "<p>Welcome" + menu, "en/a.html": "<p>Page A{|<a href=typo.html>More</a>}" + menu, "en/b.html": "<p>Page B" + menu,
+		})
+		s.must(os.Remove(s.Path("new/en/b.html")))
+		s.Write("new/en/c.html", "<p>Page C<img src=typo.png>")
+		output := comparer(t, s.System, "--explore", "links")(0, "Passed, with 3 dead links", "old", "new")
+		for _, want := range []string{
+			"new has a link to /en/b.html, which returns 404, on the page /en/",
+			"new has a new link to /en/typo.html, which returns 404, on the page /en/a.html",
+			"new has a new image /en/typo.png, which returns 404, on the page /en/c.html",
+		} {
+			if !strings.Contains(output, want) {
+				t.Errorf("with %s, want %q in:\n%s", first, want, output)
+			}
+		}
+		if strings.Contains(output, "nothing broke") || strings.Contains(output, "fails on stable") {
+			t.Errorf("with %s, the dead links are obscured:\n%s", first, output)
+		}
+	}
+}
+
+func TestCompareReportsAConsoleError(t *testing.T) {
+	s := newSandbox(t, "chromium")
+	s.writeVersions(map[string]string{"index.html": `<!doctype html><h1>Fresh bread every morning</h1><script>
+		try { JSON.parse("{1|}") } catch (e) {
+			console.error("Cannot start:", e.name)
+			document.body.insertAdjacentHTML("beforeend", "<dialog open>Something went wrong</dialog>")
+		}</script>`})
+	const note = "GET / on new logs Cannot start: SyntaxError (a new console error)"
+	output := comparer(t, s.System, "--explore", "browser")(0, note, "old", "new")
+	if !strings.Contains(output, "Passed, with 1 new console error") || strings.Contains(output, "nothing broke") {
+		t.Errorf("the error is not counted:\n%s", output)
+	}
+}
+
+func TestCompareHasNoResultIfThePageDoesNotLoad(t *testing.T) {
+	s := newSandbox(t, "chromium")
+	s.writeVersions(map[string]string{"index.html": "<!doctype html><script>for (;;);</script>"})
+	comparer(t, s.System, "--explore", "browser")(1, "Compared 0 of 1 known page.\n  Skipped 1 page: did not load in the browser", "old", "new")
+}

@@ -46,7 +46,7 @@ func (in *Input) assessment() comparison.Assessment {
 	return comparison.Assessment{}
 }
 
-// compared says how much evidence there is.
+// compared says how much evidence there is, and what the rehearsal has only noted.
 func (in *Input) compared() (lines []*evidence) {
 	var parts, passed []string
 	for _, c := range in.Status.Analysis {
@@ -71,11 +71,25 @@ func (in *Input) compared() (lines []*evidence) {
 	if len(parts) > 0 {
 		lines = append(lines, &evidence{Label: "Compared", Text: strings.Join(parts, ", then ")})
 	}
+	lines = append(lines, in.consoleErrors()...)
 	if requests := in.Status.CanaryRequests; len(parts) == 0 && requests > 0 {
 		lines = append(lines, &evidence{Label: "Latest step", Text: fmt.Sprintf("%d of %s failed", in.Status.CanaryErrors, count(requests, "request"))})
 	}
 	if len(passed) > 0 {
 		lines = append(lines, &evidence{Label: "Passed", Text: passed[0] + andOthers(len(passed), "check")})
+	}
+	return lines
+}
+
+// maxConsoleWords leaves room for the evidence that follows.
+const maxConsoleWords = 14
+
+// consoleErrors quotes the rehearsal's note about an error that only the canary's pages log.
+func (in *Input) consoleErrors() (lines []*evidence) {
+	for _, c := range in.Status.Analysis {
+		if note := rehearsal.ConsoleError(c.Detail); note != "" && c.Provider == rehearsal.Provider {
+			lines = append(lines, &evidence{Label: "Console error", Text: firstWords(note, maxConsoleWords), OldText: in.stable() + ": not logged"})
+		}
 	}
 	return lines
 }

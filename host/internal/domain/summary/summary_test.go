@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/uncaught"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -57,6 +58,24 @@ Go back to v1 | dona rollout rollback web --to v1
 Accept as intended | dona rollout accept web --variant v2 --difference 'failure:POST /notes/new'`
 	if strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), want)
+	}
+}
+
+func TestConsoleErrorOfTheRehearsalIsShown(t *testing.T) {
+	const detail = "no difference on 3 pages in 9 requests; note: v2 has a new link to /a, which returns 404, on the page /; " +
+		"note: GET / on v2 logs Cannot start; no key (a new console error); 1 more note; compared 3 of 3 known pages"
+	for _, state := range []donav1.RolloutStatus_State{donav1.RolloutStatus_STATE_PROGRESSING, donav1.RolloutStatus_STATE_PROMOTED} {
+		in := release(state, "")
+		in.Status.Analysis = []*donav1.AnalysisResult{
+			{Name: rehearsal.CheckName, Provider: rehearsal.Provider, Verdict: donav1.Verdict_VERDICT_PASS, Value: 3, Detail: detail},
+		}
+		s := Of(in)
+		isShown := slices.ContainsFunc(s.Evidence, func(e *evidence) bool {
+			return e.Label == "Console error" && e.Text == "GET / on v2 logs Cannot start; no key"
+		})
+		if !isShown || s.Level != ok {
+			t.Errorf("%s: got %v", state, s)
+		}
 	}
 }
 

@@ -42,10 +42,12 @@ func (r *result) counts() []count {
 
 // minorProblems counts the faults that do not fail a version.
 func (r *result) minorProblems() []count {
+	shown, logged := r.countErrors()
 	return nonZero(
 		count{len(r.DeadLinks), "dead link", warn},
 		count{len(r.DeadAnchors), "dead anchor", warn},
-		count{r.countErrorMessages(), "new error message", warn},
+		count{shown, "new error message", warn},
+		count{logged, "new console error", warn},
 	)
 }
 

@@ -126,6 +126,9 @@ func (o *overview) setHeadline(r *result) {
 	default:
 		o.headline, o.tone = "Passed, with "+enumerate(o.counts), good
 	}
+	if skipped := r.skippedPages(); skipped != "" && r.hasVerdict() {
+		o.headline += "; " + skipped
+	}
 }
 
 type entryBuilder struct {
@@ -165,7 +168,7 @@ func (b *entryBuilder) addProblems(r *result) {
 		b.add(d.Page, c, d.Reason).pictures = d.Pictures
 	}
 	for _, note := range r.found.PageNotes {
-		if note.Urgent {
+		if note.Urgent || note.Logged {
 			b.add(note.Page, errorMessage, note.Note)
 			b.shownNotes[note.Note] = true
 		}

@@ -94,6 +94,18 @@ func TestHeadlineAdmitsSkippedPages(t *testing.T) {
 	}
 }
 
+func TestVerdictCountsSkippedPages(t *testing.T) {
+	r := resultFor(&report.Result{Working: []string{"/"}, Site: report.Site{Added: []string{"/"}}})
+	r.Coverage.Known, r.Coverage.Skipped = 273, []report.Gap{{Cause: "no time left", Count: 270}, {Cause: "excluded", Count: 2}}
+	lines := r.plainText()
+	if got := lines[len(lines)-1]; got != "No difference on 1 page, compared without a browser. Passed, with 1 added page. 272 pages were skipped." {
+		t.Errorf("the last line is %q", got)
+	}
+	if got := r.overview().headline; got != "Passed, with 1 added page; 272 pages were skipped" {
+		t.Errorf("the headline is %q", got)
+	}
+}
+
 func TestPlainTextKeepsItsLines(t *testing.T) {
 	const want = `works     /
 works     /about

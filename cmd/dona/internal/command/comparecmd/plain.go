@@ -58,7 +58,11 @@ func (r *result) plainText() (lines []string) {
 	for _, gap := range r.Coverage.Skipped {
 		lines = append(lines, "  Skipped "+gap.String())
 	}
-	lines = append(lines, r.summary())
+	verdict := r.summary()
+	if skipped := r.skippedPages(); skipped != "" && r.hasVerdict() {
+		verdict += " " + skipped + "."
+	}
+	lines = append(lines, verdict)
 	if len(r.Accept) > 0 {
 		lines = append(lines, acceptAdvice)
 	}

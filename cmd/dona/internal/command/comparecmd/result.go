@@ -57,6 +57,8 @@ func resultOf(v *versions, mode string, found *report.Result) *result {
 		r.Outcome = inconclusive
 	case found.LoginProblem != "":
 		r.Outcome, r.Detail = inconclusive, found.LoginProblem
+	case found.LoadProblem != "":
+		r.Outcome, r.Detail = inconclusive, found.LoadProblem
 	case reply.Value == 0:
 		r.Outcome = nothingCompared
 	}
@@ -104,6 +106,23 @@ func (r *result) partlyCompared() string {
 	return fmt.Sprintf(" For %s, that covers only the status and the files.", report.Plural(partly, "page"))
 }
 
+func (r *result) hasVerdict() bool { return r.Outcome == same || r.Outcome == differs }
+
+// skippedPages returns a clause such as "3 pages were skipped", or "".
+func (r *result) skippedPages() string {
+	n := 0
+	for _, gap := range r.Coverage.Skipped {
+		n += gap.Count
+	}
+	switch n {
+	case 0:
+		return ""
+	case 1:
+		return "1 page was skipped"
+	}
+	return fmt.Sprintf("%d pages were skipped", n)
+}
+
 func (r *result) countChangedPages() int {
 	changed := map[string]bool{}
 	for _, change := range r.Changed {
@@ -114,13 +133,17 @@ func (r *result) countChangedPages() int {
 	return len(changed)
 }
 
-func (r *result) countErrorMessages() (n int) {
+// countErrors counts the new errors that pages show, and those that they log.
+func (r *result) countErrors() (shown, logged int) {
 	for _, note := range r.found.PageNotes {
-		if note.Urgent {
-			n++
+		switch {
+		case note.Urgent:
+			shown++
+		case note.Logged:
+			logged++
 		}
 	}
-	return n
+	return shown, logged
 }
 
 func (r *result) differencesOf(kind string) []report.Difference {
