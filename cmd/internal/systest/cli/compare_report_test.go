@@ -151,27 +151,30 @@ func TestCompareWorkflowUpdatesOnlyItsOwnComment(t *testing.T) {
 }
 
 func TestCompareNamesDeadLinksOnPagesThatNoLinkLeadsTo(t *testing.T) {
+	t.Parallel()
 	for first, markup := range map[string]string{"index.html": `<script>location.replace("/en/")</script>`, "about.html": "<p>About us"} {
-		s := newSandbox(t)
-		const menu = "<a href=a.html>A</a> <a href=b.html>B</a>"
-		s.writeVersions(map[string]string{
-			first: markup, "en/index.html": "<p>Welcome" + menu, "en/a.html": "<p>Page A{|<a href=typo.html>More</a>}" + menu, "en/b.html": "<p>Page B" + menu,
-		})
-		s.must(os.Remove(s.Path("new/en/b.html")))
-		s.Write("new/en/c.html", "<p>Page C<img src=typo.png>")
-		output := comparer(t, s.System, "--explore", "links")(0, "Passed, with 3 dead links", "old", "new")
-		for _, want := range []string{
-			"new has a link to /en/b.html, which returns 404, on the page /en/",
-			"new has a new link to /en/typo.html, which returns 404, on the page /en/a.html",
-			"new has a new image /en/typo.png, which returns 404, on the page /en/c.html",
-		} {
-			if !strings.Contains(output, want) {
-				t.Errorf("with %s, want %q in:\n%s", first, want, output)
+		t.Run(first, func(t *testing.T) {
+			s := newSandbox(t)
+			const menu = "<a href=a.html>A</a> <a href=b.html>B</a>"
+			s.writeVersions(map[string]string{
+				first: markup, "en/index.html": "<p>Welcome" + menu, "en/a.html": "<p>Page A{|<a href=typo.html>More</a>}" + menu, "en/b.html": "<p>Page B" + menu,
+			})
+			s.must(os.Remove(s.Path("new/en/b.html")))
+			s.Write("new/en/c.html", "<p>Page C<img src=typo.png>")
+			output := comparer(t, s.System, "--explore", "links")(0, "Passed, with 3 dead links", "old", "new")
+			for _, want := range []string{
+				"new has a link to /en/b.html, which returns 404, on the page /en/",
+				"new has a new link to /en/typo.html, which returns 404, on the page /en/a.html",
+				"new has a new image /en/typo.png, which returns 404, on the page /en/c.html",
+			} {
+				if !strings.Contains(output, want) {
+					t.Errorf("want %q in:\n%s", want, output)
+				}
 			}
-		}
-		if strings.Contains(output, "nothing broke") || strings.Contains(output, "fails on stable") {
-			t.Errorf("with %s, the dead links are obscured:\n%s", first, output)
-		}
+			if strings.Contains(output, "nothing broke") || strings.Contains(output, "fails on stable") {
+				t.Errorf("the dead links are obscured:\n%s", output)
+			}
+		})
 	}
 }
 
