@@ -63,7 +63,8 @@ func TestEmptyAlsoAcceptsALoginFormAndARefresh(t *testing.T) {
 			difference := c.symptom + ":GET " + page
 			expect(t, run(difference), pass, "no difference")
 			expect(t, run("empty:GET /docs/b"), breach, "", difference)
-			if reply := run("empty:GET " + page); c.wasEmpty {
+			reply := run("empty:GET " + page)
+			if c.wasEmpty {
 				expect(t, reply, pass, "no difference")
 			} else {
 				expect(t, reply, breach, "", difference)
