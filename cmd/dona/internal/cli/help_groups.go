@@ -66,7 +66,7 @@ var flagGroups = map[string][]helpGroup{
 	},
 	"dona setup": {
 		{"Site", "domain health browser start remove dry-run"},
-		{"Application", "persist worker worker-stop-timeout"},
+		{"Application", "persist unpersist worker worker-stop-timeout"},
 		{"Containers", "engine port"},
 		{"Proxy, for all sites", "listen access-log trusted-proxy acme-url acme-email"},
 		{"More machines", "advertise invite join"},

@@ -19,13 +19,21 @@ type Application struct {
 }
 
 func (r Request) configuresApplication() bool {
-	return r.SetsPersist || r.SetsWorkers || r.WorkerStopTimeout != 0
+	changesPaths := r.SetsPersist || len(r.Unpersist) > 0
+	return changesPaths || r.SetsWorkers || r.WorkerStopTimeout != 0
+}
+
+// removesPath reports whether the request removes a persistent path explicitly, by its name or with
+// --persist none.
+func (r Request) removesPath(name string) bool {
+	return r.SetsPersist && len(r.Persist) == 0 || slices.Contains(r.Unpersist, name)
 }
 
 func (r Request) resolveApplication(a Application) Application {
 	if r.SetsPersist {
 		a.Persist = r.Persist
 	}
+	a.Persist = slices.DeleteFunc(slices.Clone(a.Persist), r.removesPath)
 	if r.SetsWorkers {
 		a.Workers = r.Workers
 	}
@@ -53,6 +61,21 @@ func ParsePersist(values []string) (paths []string, err error) {
 	return slices.Compact(paths), nil
 }
 
+// ParseUnpersist returns the clean paths for the values of --unpersist. persist has those of --persist.
+func ParseUnpersist(values, persist []string) (paths []string, err error) {
+	for _, value := range values {
+		name := path.Clean(value)
+		switch {
+		case value == "":
+			return nil, errors.New("--unpersist must not be empty")
+		case slices.Contains(persist, name):
+			return nil, fmt.Errorf("--persist and --unpersist both have %s; specify only one of them", name)
+		}
+		paths = append(paths, name)
+	}
+	return paths, nil
+}
+
 // persistentPath excludes the separators of docker run --mount, and the + that replaces / in the name
 // of the path's data directory.
 var persistentPath = regexp.MustCompile(`^[\pL\pM\pN_.@/ -]{1,200}$`)
@@ -67,26 +90,10 @@ func (a Application) validateApplication() error {
 			return fmt.Errorf("--persist must be a directory inside the application, such as uploads, got %q", name)
 		}
 		for _, outer := range a.Persist {
-			if strings.HasPrefix(name, outer+"/") {
+			if isInside(name, outer) {
 				return fmt.Errorf("--persist %s is inside %s; specify only one of them", name, outer)
 			}
 		}
 	}
 	return a.validateWorkers()
-}
-
-func (p *Plan) checkPersist() error {
-	site, old := p.Settings, p.saved.find(p.Settings.Service)
-	if i := slices.IndexFunc(site.Persist, path.IsAbs); i >= 0 && site.Engine == "" {
-		return fmt.Errorf("--persist %s is absolute, which requires --engine docker; for a directory, specify a path inside it, such as uploads", site.Persist[i])
-	}
-	dropped := slices.DeleteFunc(slices.Clone(old.Persist), func(name string) bool { return slices.Contains(site.Persist, name) })
-	if len(dropped) > 0 {
-		p.warnf("--persist replaces the whole list, so new versions no longer get %s; the data stays in /srv/%s/.persist", strings.Join(dropped, " and "), site.Service)
-	}
-	joins := p.request.Invite || p.request.Join != nil
-	if joins && len(site.Persist) > 0 {
-		p.warnf("each machine has its own data in %s; unless that is only a cache, use shared storage", strings.Join(site.Persist, " and "))
-	}
-	return nil
 }

@@ -31,9 +31,10 @@ func (p *Plan) preflight(ctx context.Context, r Request) error {
 	if err := p.checkEngine(ctx); err != nil {
 		return err
 	}
-	if err := p.checkPersist(); err != nil {
+	if err := p.planPersist(); err != nil {
 		return err
 	}
+	p.noticeDroppedValues()
 	p.checkSettingsFiles()
 	if dir := "/srv/" + s.Service + "/" + r.Start; r.Start != "" && !m.exists(dir) {
 		return fmt.Errorf("--start %s: copy the application to %s first", r.Start, dir)

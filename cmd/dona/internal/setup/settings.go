@@ -73,6 +73,8 @@ type Request struct {
 	Start  string // a variant
 	Remove bool
 
+	Unpersist []string // clean paths to remove, even if they have data
+
 	SetsAccessLog bool // otherwise AccessLog keeps its saved value
 	SetsPersist   bool // likewise
 	SetsWorkers   bool // likewise

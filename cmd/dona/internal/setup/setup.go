@@ -34,6 +34,7 @@ type Step struct {
 type Plan struct {
 	Settings Settings // of the request's site, with those of the host and the proxy
 	Steps    []Step
+	Notices  []string // what the request removes, or keeps although it omits it; shown before the steps
 	Warnings []string
 
 	machine      *Machine

@@ -79,6 +79,7 @@ override them. With another SERVICE and --domain, it adds a site behind the same
 	f.StringVar(&o.Engine, "engine", "", "docker runs the images that dona ship installs, and none runs directories (default: none)")
 	f.StringVar(&o.Port, "port", "", "HTTP port inside the container, or none (default: the only one that the image exposes)")
 	f.StringArrayVar(&o.Persist, "persist", nil, "`PATH` of a directory in the application that is writable and shared by its versions, or none; repeatable")
+	f.StringArrayVar(&o.Unpersist, "unpersist", nil, "persistent `PATH` that new versions no longer get; its data stays on the disk; repeatable")
 	f.StringArrayVar(&o.workers, "worker", nil, "`NAME=COMMAND` of a process that always runs the stable version, or none; repeatable")
 	f.DurationVar(&o.WorkerStopTimeout, "worker-stop-timeout", 0, "time that a worker has to finish its job after SIGTERM (default: 2m)")
 	f.StringVar(&o.ACMEURL, "acme-url", "", "ACME directory of the CA (default: Let's Encrypt)")
@@ -149,12 +150,16 @@ func (o *options) completeApplication(flags *pflag.FlagSet) (err error) {
 	if o.Persist, err = setup.ParsePersist(o.Persist); err != nil {
 		return err
 	}
+	if o.Unpersist, err = setup.ParseUnpersist(o.Unpersist, o.Persist); err != nil {
+		return err
+	}
 	o.Workers, err = setup.ParseWorkers(o.workers)
 	return err
 }
 
 // result is the output with --json.
 type result struct {
+	Notices    []string `json:"notices,omitempty"`
 	Steps      []string `json:"steps"`
 	Warnings   []string `json:"warnings,omitempty"`
 	Invitation string   `json:"invitation,omitempty"`
@@ -177,7 +182,10 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			a.Warnf("%s", warning)
 		}
 	}()
-	r := result{Warnings: plan.Warnings}
+	for _, notice := range plan.Notices {
+		a.Note(notice)
+	}
+	r := result{Notices: plan.Notices, Warnings: plan.Warnings}
 	for _, step := range plan.Steps {
 		r.Steps = append(r.Steps, step.Description)
 	}
