@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest/workload"
+	"github.com/dodona-project/dodona/internal/signingkey"
 	"github.com/dodona-project/dodona/internal/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -63,9 +64,7 @@ func TestFirstProbeOfANewCluster(t *testing.T) {
 	if _, err := os.Lstat(s.Path("b/admin/plugin-signing.key")); err == nil {
 		t.Error("the second host created a key of its own")
 	}
-	if key, err := filepath.EvalSymlinks(s.Path("a/admin/plugin-signing.key")); err != nil {
-		t.Fatal(err)
-	} else if os.Geteuid() == 0 && strings.HasPrefix(key, s.Path("a")) {
+	if key := signingkey.Resolve(s.Path("a/admin/plugin-signing.key")); os.Geteuid() == 0 && strings.HasPrefix(key, s.Path("a")) {
 		t.Errorf("root's key is in the host's directory: %s", key)
 	}
 

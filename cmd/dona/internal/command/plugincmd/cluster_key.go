@@ -24,12 +24,13 @@ func signingKeyFile(a *cliapp.App, flag string) (string, error) {
 	}
 	advice := "set --key or DONA_PLUGIN_KEY (see dona plugin cluster keygen)"
 	for _, name := range candidates {
-		f, err := os.Open(name)
+		key := signingkey.Resolve(name)
+		f, err := os.Open(key)
 		if err == nil {
 			return name, f.Close()
 		}
 		if _, missing := os.Lstat(name); missing == nil && errors.Is(err, fs.ErrPermission) {
-			advice += ", or run the command as the owner of " + name
+			advice += ", or run the command as the owner of " + key
 			break
 		}
 	}
