@@ -41,6 +41,8 @@ func (s *Server) serveRequest(rw http.ResponseWriter, r *http.Request) {
 	defer w.finish()
 	if s.membership != nil {
 		w.fromMonitor = s.membership.noteRequest(r)
+	} else {
+		w.fromMonitor = isShipCheck(r)
 	}
 	// A gRPC stream may be quiet for long and has no meaningful total size.
 	if r.ContentLength != 0 && !w.grpc {
@@ -117,7 +119,7 @@ type response struct {
 	grpc    bool
 	start   time.Time
 
-	fromMonitor bool  // a scrape or a probe of a joined listener
+	fromMonitor bool  // a scrape or a probe of a joined listener, or the last request of dona ship
 	headerBytes int64 // counted in Server.headerBytes
 
 	compressor *compressor // nil if the body is forwarded unchanged

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/shipcheck"
 	"github.com/dodona-project/dodona/internal/proxyhooks"
 )
 
@@ -62,11 +63,26 @@ func (m *membership) isOwnAddress(host string) bool {
 	if !own.IP.IsUnspecified() {
 		return own.IP.Equal(ip)
 	}
-	addresses, _ := net.InterfaceAddrs() // without them, the scrape is forwarded
+	return isLocalIP(ip)
+}
+
+func isLocalIP(ip net.IP) bool {
+	addresses, _ := net.InterfaceAddrs() // without them, the request is treated as any other
 	return slices.ContainsFunc(addresses, func(address net.Addr) bool {
 		network, ok := address.(*net.IPNet)
 		return ok && network.IP.Equal(ip)
 	})
+}
+
+// isShipCheck recognizes the request with which dona ship ends. Only a program on this machine can send
+// it, and not a visitor through a web server that runs here.
+func isShipCheck(r *http.Request) bool {
+	if agents := r.Header["User-Agent"]; len(agents) != 1 || agents[0] != shipcheck.UserAgent {
+		return false
+	}
+	peer, err := netip.ParseAddrPort(r.RemoteAddr)
+	isDirect := err == nil && len(r.Header["X-Forwarded-For"]) == 0
+	return isDirect && r.Method == http.MethodGet && isLocalIP(peer.Addr().AsSlice())
 }
 
 // answerOwnScrape responds without metrics if a collector has discovered the proxy as a target.
