@@ -95,13 +95,12 @@ func (s plainSite) interruptRollout(t *testing.T, source string) {
 
 // TestShipBriefly is the part of these tests that every run of CI has.
 func TestShipBriefly(t *testing.T) {
-	s := newPlainSite(t, "--health /up --persist uploads --worker queue=./work")
+	s := newPlainSite(t, "--health /up --persist uploads")
 	for _, version := range []string{"v1", "v2", "v3"} {
 		s.build(t, version, "echo "+version+" >uploads/seed")
 	}
 	out := s.exits(t, 0, "echo export SHARED=secret-12345 >>/etc/dona/web.env; dona ship web v1", "remove the word export")
 	omits(t, out, "secret-12345")
-	s.exits(t, 0, "dona status web", "worker queue runs "+s.stable(t))
 	s.exits(t, 5, `dona exec web -- sh -c 'echo "$1" >uploads/new; exit 5' sh '$HOME; *'`)
 
 	s.sh(t, endlessRollouts)
@@ -111,7 +110,15 @@ func TestShipBriefly(t *testing.T) {
 	s.exits(t, 0, "echo SHARED=edited >>/etc/dona/web.env; dona ship web v1", "nothing changed", "the edit of SHARED")
 	s.shows(t, "v1 - -")
 
-	s.exits(t, 0, "dona ship web v3 --before 'cat version >uploads/migrated'"+urgently)
+	// The worker comes last, and exits with code 0, so that no command watches it for 30 s.
+	s.exits(t, 0, "dona setup web --persist cache --worker queue=./work", "uploads stays persistent")
+	s.await(t, "worker queue runs "+s.stable(t), "dona", "status", "web")
+	s.await(t, "start v1\n", "cat", "/srv/web/.persist/uploads/work.log")
+	s.exits(t, 0, "dona ship web v3 --before 'cat version >uploads/migrated'"+urgently+` >v3.log 2>&1 &
+		trap 'cat v3.log' EXIT
+		until grep -q 'start v3' /srv/web/.persist/uploads/work.log && grep -q 'wait for the worker' v3.log; do kill -0 $!; sleep 0.1; done
+		kill $(cat /srv/web/.persist/uploads/work.pid)
+		wait $!`)
 	s.shows(t, "v3 - edited")
 	s.await(t, "v1\n$HOME; *\nv3\nstart v1\nend v1\nstart v3\n", "dona", "exec", "web", "--", "env", "-C", "uploads", "cat", "seed", "new", "migrated", "work.log")
 	s.exits(t, 1, "systemctl stop dona-proxy.socket dona-proxy; dona ship web v3", "through the proxy failed")

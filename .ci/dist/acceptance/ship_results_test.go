@@ -29,7 +29,7 @@ func TestShipResults(t *testing.T) {
 		{"wrong health path", plainSite.wrongHealthPath}, {"revert", plainSite.revert}, {"late start", plainSite.lateStart},
 		{"stalled upload", plainSite.stalledUpload}, {"edits", plainSite.edits}, {"rotation", plainSite.undoneRotation},
 		{"settings files", plainSite.settingsFiles}, {"syntax", plainSite.settingsSyntax},
-		{"proxy", plainSite.stoppedProxy}, {"time limit", plainSite.timeLimit},
+		{"proxy", plainSite.stoppedProxy},
 	})
 }
 
@@ -150,21 +150,11 @@ func (s plainSite) settingsSyntax(t *testing.T) {
 }
 
 func (s plainSite) stoppedProxy(t *testing.T) {
-	s.exits(t, 1, "systemctl stop dona-proxy.socket dona-proxy; dona ship web v5"+urgently, "connection refused", "nothing was rolled back")
+	s.exits(t, 0, "systemctl stop dona-proxy.socket dona-proxy; dona ship web v5"+urgently, "warning", "connection refused")
+	s.exits(t, 1, "dona ship web v5", "connection refused", "nothing was rolled back")
 	s.exits(t, 0, "systemctl start dona-proxy.socket dona-proxy; dona ship web v5", "nothing changed")
 	s.shows(t, "v5 old-key -")
 
 	s.build(t, "api", `sed -i 's|"/": "<h1>Home</h1>", ||' serve`)
 	s.exits(t, 0, "dona apply -f - <<<'{service: web, rollout: {auto: true, gate: compare, rehearse: false, explore: none}}'; dona ship web api"+urgently, "returned status 404")
-}
-
-// timeLimit has commands that would never end without their limit.
-func (s plainSite) timeLimit(t *testing.T) {
-	s.build(t, "v6", "")
-	s.exits(t, 10, "dona ship web v6 --before 'sleep infinity' --max-wait 10s", "the command continues")
-	s.exits(t, 10, "dona ship web v5 --max-wait 5s", "wait for an earlier --before command")
-	s.sh(t, "systemctl stop dona-before-web; mkfifo silent")
-	s.exits(t, 10, "dona ship web - --max-wait 2s <>silent")
-	s.exits(t, 10, "dona ship web --env-file - --max-wait 2s <>silent")
-	s.shows(t, "api old-key -")
 }

@@ -82,10 +82,12 @@ func (s plainSite) links(t *testing.T) {
 	s.exits(t, 1, "dona setup web --persist /opt/outside", "is absolute")
 	s.exits(t, 2, "dona setup web --persist uploads --persist uploads/link", "is inside")
 
+	s.sh(t, "systemctl stop dona-worker-web@queue") // each release would watch it
 	for _, version := range []string{"p1", "p2", "p3", "p4", "p5", "p6"} {
 		s.build(t, version, "mkdir uploads/link; echo new | tee uploads/link/new uploads/seed; ln -s /var/lib/web/files files")
 		s.exits(t, 0, "dona ship web "+version+" --no-fallback"+urgently)
 	}
+	s.sh(t, "systemctl start dona-worker-web@queue")
 	s.prints(t, "", "grep -lx v1 /srv/web/*/version || true")
 	s.prints(t, before, outside)
 	s.prints(t, "/opt/outside\n", "dona exec web -- readlink uploads/link")

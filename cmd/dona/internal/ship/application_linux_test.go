@@ -1,6 +1,8 @@
 package ship
 
 import (
+	"context"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -63,6 +65,55 @@ func TestIgnoredFilesOfAPersistentPathAreReported(t *testing.T) {
 	s.installWithData("one", "edited")
 	if !slices.Equal(notes, want) {
 		t.Errorf("got %q, want %q", notes, want)
+	}
+}
+
+func TestALinkedPathGetsAdviceForStaticFiles(t *testing.T) {
+	s := newSite(t)
+	s.unit.uid = os.Getuid()
+	s.Persist = []string{"var/uploads"}
+	var notes strings.Builder
+	s.note = func(text string) { notes.WriteString(text) }
+	s.installWithData("one", "first")
+	if !strings.Contains(notes.String(), "var/uploads is a link, which the static file servers") {
+		t.Errorf("got %q", &notes)
+	}
+}
+
+func TestLostPaths(t *testing.T) {
+	s := newSite(t)
+	s.unit.uid = os.Getuid()
+	s.Persist = []string{"var/cache", "var/uploads"}
+	stable := s.installWithData("one", "first")
+	s.Persist = []string{"logs", "var/cache"}
+	next := s.installWithData("two", "second")
+	for from, want := range map[string][]string{stable: {"var/uploads"}, next: nil} {
+		if got, err := s.LostPaths(from, next); err != nil || !slices.Equal(got, want) {
+			t.Errorf("got %q, %v; want %q", got, err, want)
+		}
+	}
+}
+
+func TestWorkerLinesHideTheSettingsOfOtherVersions(t *testing.T) {
+	s := newSite(t)
+	s.install("one", "v1", map[string]string{"QUEUE_URL": "redis://:first-secret@127.0.0.1/0"})
+	s.install("one", "v2", map[string]string{"QUEUE_URL": "redis://:second-secret@127.0.0.1/0"})
+	s.units["--unit=dona-worker-web@queue.service"] = strings.Repeat("earlier\n", lastLines) + "redis://:first-secret@127.0.0.1/0\nsecond-secret"
+	lines, err := s.WorkerLines(t.Context(), "queue", "v2", time.Now())
+	check(t, err)
+	if len(lines) != lastLines || !slices.Equal(lines[lastLines-2:], []string{"[QUEUE_URL]", "[QUEUE_URL]"}) {
+		t.Errorf("got %q", lines)
+	}
+}
+
+func TestManagerEnvironment(t *testing.T) {
+	s := newSite(t)
+	s.run = func(context.Context, ...string) (string, error) {
+		return strings.Join([]string{`PLAIN=a=b`, `EMPTY=`, `FOO=$'a b'`, `HARD=$'it\'s "é"\n\\ $x\t\033\xc3\xa9'`}, "\n"), nil
+	}
+	want := map[string]string{"PLAIN": "a=b", "EMPTY": "", "FOO": "a b", "HARD": "it's \"é\"\n\\ $x\t\033é"}
+	if got, err := s.managerEnvironment(t.Context()); err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
 

@@ -15,17 +15,18 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/container"
 	"github.com/dodona-project/dodona/cmd/dona/internal/filetree"
+	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
 )
 
 // The data of each persistent path is a directory in dataRoot, which belongs to root. The application
 // can therefore change what is inside, but cannot replace the directory with a link. Once it exists,
 // this package neither reads nor changes its content.
 
-func (s *Site) dataRoot() string { return s.Dir(".persist") }
+func (s *Site) dataRoot() string { return s.Dir(setup.DataRoot) }
 
 // DataDir returns the directory that has the data of a persistent path. None is inside another.
 func (s *Site) DataDir(name string) string {
-	return filepath.Join(s.dataRoot(), strings.ReplaceAll(name, "/", "+"))
+	return filepath.Join(s.dataRoot(), setup.DataName(name))
 }
 
 // A seed is the first content of a persistent path.
@@ -263,6 +264,9 @@ func (d *Draft) installSeeds() error {
 	}
 	for _, seed := range d.seeds {
 		s.note("keep the data of " + seed.path + " in " + s.DataDir(seed.path))
+		if d.Image == nil {
+			s.note(seed.path + " is a link, which the static file servers of FastAPI, Starlette and aiohttp do not follow; to serve its files, give it a mount of its own")
+		}
 		if err := os.Rename(seed.dir, s.DataDir(seed.path)); err != nil {
 			return err
 		}
@@ -271,7 +275,18 @@ func (d *Draft) installSeeds() error {
 }
 
 // UnsharedPaths lists the persistent paths that a version lacks, because it was installed without them.
-func (s *Site) UnsharedPaths(name string) ([]string, error) {
+func (s *Site) UnsharedPaths(name string) ([]string, error) { return s.unshared(name, s.Persist) }
+
+// LostPaths lists the paths whose data the version from uses, and the version to does not.
+func (s *Site) LostPaths(from, to string) ([]string, error) {
+	stored, storedErr := setup.PathsWithData(s.dataRoot())
+	neverUsed, fromErr := s.unshared(from, stored)
+	lacking, toErr := s.unshared(to, stored)
+	lost := slices.DeleteFunc(lacking, func(persistent string) bool { return slices.Contains(neverUsed, persistent) })
+	return lost, errors.Join(storedErr, fromErr, toErr)
+}
+
+func (s *Site) unshared(name string, paths []string) ([]string, error) {
 	image, err := container.ReadImage(s.Dir(name))
 	isShared := func(persistent string) bool {
 		if image != nil {
@@ -280,5 +295,5 @@ func (s *Site) UnsharedPaths(name string) ([]string, error) {
 		target, _ := os.Readlink(filepath.Join(s.Dir(name), persistent)) // empty unless it is a link
 		return target == s.DataDir(persistent)
 	}
-	return slices.DeleteFunc(slices.Clone(s.Persist), isShared), err
+	return slices.DeleteFunc(slices.Clone(paths), isShared), err
 }

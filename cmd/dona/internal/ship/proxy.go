@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
+	"github.com/dodona-project/dodona/cmd/dona/internal/shipcheck"
 	"github.com/dodona-project/dodona/internal/backoff"
 )
 
@@ -30,7 +32,7 @@ type visit struct {
 }
 
 // CheckProxy requests the site through the proxy. It fails if visitors cannot reach the application,
-// and warns if that only does not serve its home page, or has no certificate.
+// and warns if that only does not serve its home page, has no certificate, or is closed for maintenance.
 func (s *Site) CheckProxy(ctx context.Context) error {
 	listen, err := setup.ProxyListen()
 	if err != nil {
@@ -72,6 +74,8 @@ func localAddress(listen string) string {
 type outcome struct {
 	status int // 0 after an error
 	err    error
+
+	isClosed bool // the application itself has returned 503, as for maintenance
 }
 
 func (o outcome) String() string {
@@ -114,6 +118,8 @@ func (v visit) check(ctx context.Context) (warning string, err error) {
 		case home.mayBeFromProxy() && time.Now().Before(deadline):
 		case v.health != "" && v.get(ctx, v.health).works():
 			return result + ", although " + v.health + " works", nil
+		case home.isClosed:
+			return result + ", which is the application's own response; that is harmless if the site is closed for maintenance", nil
 		default:
 			return "", cmp.Or(ctx.Err(), errors.New(result))
 		}
@@ -123,7 +129,7 @@ func (v visit) check(ctx context.Context) (warning string, err error) {
 	}
 }
 
-// get follows no redirect, and reads no body.
+// get follows no redirect.
 func (v visit) get(ctx context.Context, path string) outcome {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -135,13 +141,18 @@ func (v visit) get(ctx context.Context, path string) outcome {
 		DialContext: v.dial, DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // this machine need not trust a private CA, and nothing secret is sent
 	}
-	request := &http.Request{Method: http.MethodGet, URL: target, Header: http.Header{"User-Agent": {"dona-ship"}, "Accept": {"*/*"}}}
+	request := &http.Request{Method: http.MethodGet, URL: target, Header: http.Header{"User-Agent": {shipcheck.UserAgent}, "Accept": {"*/*"}}}
 	response, err := transport.RoundTrip(request.WithContext(ctx))
 	if err != nil {
 		return outcome{err: err}
 	}
 	defer response.Body.Close()
-	return outcome{status: response.StatusCode}
+	result := outcome{status: response.StatusCode}
+	if result.status == http.StatusServiceUnavailable {
+		body, _ := io.ReadAll(io.LimitReader(response.Body, shipcheck.MaxBody)) // the proxy's own never breaks off
+		result.isClosed = !shipcheck.IsFromProxy(string(body))
+	}
+	return result
 }
 
 func (v visit) dial(ctx context.Context, network, _ string) (conn net.Conn, err error) {

@@ -29,6 +29,7 @@ func checkVisit(t *testing.T, v visit, wantWarning, wantError string) {
 func TestRequestThroughTheProxy(t *testing.T) {
 	for _, c := range []struct {
 		home, health     int
+		body             string
 		warning, failure string
 	}{
 		{home: 200, health: 500},
@@ -36,10 +37,14 @@ func TestRequestThroughTheProxy(t *testing.T) {
 		{home: 401, health: 500},
 		{home: 404, health: 200, warning: "status 404"},
 		{home: 500, health: 200, warning: "although /up works"},
-		{home: 503, health: 503, failure: "status 503"},
+		{home: 500, health: 500, failure: "status 500"},
+		{home: 503, health: 503, body: "no endpoint can serve this request\n", failure: "status 503"},
+		{home: 503, health: 503, body: "Back soon", warning: "closed for maintenance"},
+		{home: 503, health: 503, warning: "closed for maintenance"},
 	} {
 		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(map[string]int{"example.com/": c.home, "example.com/up": c.health}[r.Host+r.URL.Path])
+			_, _ = io.WriteString(w, c.body)
 		}))
 		checkVisit(t, visit{addresses: []string{proxy.Listener.Addr().String()}, scheme: "http", host: "example.com", health: "/up"}, c.warning, c.failure)
 		proxy.Close()

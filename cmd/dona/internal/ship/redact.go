@@ -34,9 +34,13 @@ func (r redactor) redact(text string) string {
 	return r.secrets.Replace(ignoredLine.ReplaceAllString(text, "$1[hidden]$3"))
 }
 
-func (s *Site) redactor(name string) (redactor, error) {
+func (s *Site) redactor(versions ...string) (redactor, error) {
+	files := []string{s.SharedFile()}
+	for _, name := range versions {
+		files = append(files, s.OwnFile(name))
+	}
 	labels := map[string]string{}
-	for _, file := range []string{s.SharedFile(), s.OwnFile(name)} {
+	for _, file := range files {
 		text, err := readOptional(file)
 		if err != nil {
 			return redactor{}, err

@@ -114,7 +114,7 @@ func (s *Site) describeLaunch(ctx context.Context, name string) (*launch, error)
 		}
 	}
 	settings, settingsErr := s.environment(ctx, name)
-	defaults, defaultsErr := s.run(ctx, "systemctl", "show-environment")
+	defaults, defaultsErr := s.managerEnvironment(ctx)
 	groups, err := s.groups(ctx)
 	if err := errors.Join(settingsErr, defaultsErr, err); err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func (s *Site) describeLaunch(ctx context.Context, name string) (*launch, error)
 	if l.terminal {
 		variables["TERM"] = cmp.Or(os.Getenv("TERM"), "dumb")
 	}
-	maps.Copy(variables, values(defaults))
+	maps.Copy(variables, defaults)
 	maps.Copy(variables, settings)
 	for _, variable := range slices.Sorted(maps.Keys(variables)) {
 		l.env = append(l.env, variable+"="+variables[variable])

@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/container"
+	"github.com/dodona-project/dodona/cmd/dona/internal/setup"
 	"github.com/dodona-project/dodona/internal/backoff"
 )
 
@@ -128,8 +130,8 @@ func (s *Site) InUse(ctx context.Context, name string) (bool, error) {
 	return state.running || state.enabled, err
 }
 
-// Start enables a version. The channel reports whether it became healthy. The start continues
-// after ctx has ended.
+// Start enables a version, and returns once systemd has queued its start, which then continues without
+// this process. The channel reports whether it became healthy.
 func (s *Site) Start(ctx context.Context, name string) (<-chan error, error) {
 	if err := s.awaitRetirement(ctx, name); err != nil {
 		return nil, err
@@ -146,8 +148,11 @@ func (s *Site) Start(ctx context.Context, name string) (<-chan error, error) {
 		verb = "restart"
 		s.note("restart " + s.Unit(name) + ", which is not healthy yet and has outdated settings")
 	}
+	if err := s.do(ctx, "systemctl", verb, "--no-block", s.Unit(name)); err != nil {
+		return nil, err
+	}
 	started := make(chan error, 1)
-	go func() { started <- s.do(ctx, "systemctl", verb, s.Unit(name)) }()
+	go func() { started <- s.do(ctx, "systemctl", "start", s.Unit(name)) }() // it joins the queued job
 	return started, nil
 }
 
@@ -170,14 +175,32 @@ func (s *Site) awaitRetirement(ctx context.Context, name string) error {
 	return nil
 }
 
-// LastLines returns the end of a unit's log, without the values of a version's settings.
-func (s *Site) LastLines(ctx context.Context, unit, name string) ([]string, error) {
-	redactor, err := s.redactor(name)
+// LastLines returns the end of a version's log, without the values of its settings.
+func (s *Site) LastLines(ctx context.Context, name string) ([]string, error) {
+	return s.readLog(ctx, []string{name}, fmt.Sprint("--lines=", lastLines), "--unit="+s.Unit(name))
+}
+
+// WorkerLines returns the end of a worker's log from a time at which it ran the given version. That log
+// spans versions, whose settings may have been deleted. The journal dates a line when it reads it, which
+// can be late, so the values of all installed versions are hidden.
+func (s *Site) WorkerLines(ctx context.Context, worker, version string, since time.Time) ([]string, error) {
+	installed, err := s.Versions()
+	if err != nil {
+		return nil, err
+	}
+	start := fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000)
+	lines, err := s.readLog(ctx, append(installed, version), start, "--unit="+setup.WorkerUnit(s.Service, worker))
+	return lines[max(0, len(lines)-lastLines):], err // with --since, --lines can select the first ones
+}
+
+// readLog hides the settings of the given versions.
+func (s *Site) readLog(ctx context.Context, versions []string, selection ...string) ([]string, error) {
+	redactor, err := s.redactor(versions...)
 	if err != nil {
 		return nil, err
 	}
 	_ = s.do(ctx, "journalctl", "--sync") // without it, only the newest lines can be missing
-	out, err := s.run(ctx, "journalctl", "--quiet", "--all", "--output=cat", fmt.Sprint("--lines=", lastLines), "--unit="+unit)
+	out, err := s.run(ctx, append([]string{"journalctl", "--quiet", "--all", "--output=cat"}, selection...)...)
 	return strings.FieldsFunc(redactor.redact(out), func(r rune) bool { return r == '\n' }), err
 }
 

@@ -98,10 +98,10 @@ func (r *release) completeRollback(ctx context.Context) error {
 	if err := r.startAndAwaitHealth(ctx); err != nil {
 		return fmt.Errorf("%w; the rollback waits until it is healthy, or until you ship another version", err)
 	}
-	if err := r.awaitReturn(ctx); err != nil {
+	if err := r.withinMaxWait(ctx, r.awaitReturn); err != nil {
 		return err
 	}
-	return r.confirmServing(ctx)
+	return r.withinMaxWait(ctx, r.confirmServing)
 }
 
 // awaitReturn waits for a rollback or abort that was deferred until the version is healthy.

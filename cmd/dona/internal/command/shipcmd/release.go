@@ -1,6 +1,7 @@
 package shipcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,6 +35,7 @@ type release struct {
 	name     string       // of the version
 	standing ship.Standing
 	apply    func() error // of --file; nil if there is nothing left to apply
+	deadline time.Time    // of --max-wait; zero without it, and until the version has been started
 
 	wasLive bool     // the version already served, and ran on this machine
 	changed bool     // this command has done more than to confirm that
@@ -53,20 +55,6 @@ type result struct {
 	Pruned  []string `json:"pruned,omitempty"`
 }
 
-// run cancels the release after --max-wait. The host would report a deadline as a failure.
-func (r *release) run(ctx context.Context, flags *pflag.FlagSet) error {
-	limited, expire := context.WithCancel(ctx)
-	defer expire()
-	if r.maxWait > 0 {
-		defer time.AfterFunc(r.maxWait, expire).Stop()
-	}
-	err := r.perform(limited, flags)
-	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		return cliapp.WaitExpired(r.service, r.maxWait)
-	}
-	return err
-}
-
 // interruptible returns a reader whose reads fail once ctx has ended, even if its source has stalled.
 func interruptible(ctx context.Context, source io.Reader) io.Reader {
 	reader, sink := io.Pipe()
@@ -78,7 +66,7 @@ func interruptible(ctx context.Context, source io.Reader) io.Reader {
 	return reader
 }
 
-func (r *release) perform(ctx context.Context, flags *pflag.FlagSet) (err error) {
+func (r *release) run(ctx context.Context, flags *pflag.FlagSet) (err error) {
 	if r.envFile == stdin || r.serviceFile == stdin {
 		r.app.Stdin = interruptible(ctx, r.app.Stdin)
 	}
@@ -122,13 +110,27 @@ func (r *release) confirmLive(ctx context.Context) error {
 	if err := r.site.RememberStable(r.name); err != nil {
 		r.app.Warnf("%v", err)
 	}
-	if err := r.site.CheckProxy(ctx); err != nil {
-		return fmt.Errorf("%s is the stable version, but %w; nothing was rolled back; see: systemctl status dona-proxy.socket dona-proxy %s", r.name, err, r.site.Unit(r.name))
+	if err := r.checkProxy(ctx); err != nil {
+		return err
 	}
 	if err := r.awaitWorkers(ctx); err != nil {
 		return err
 	}
 	return r.reportEdits(ctx)
+}
+
+// checkProxy only warns with --skip-checks, because the script may have closed the site for the release.
+func (r *release) checkProxy(ctx context.Context) error {
+	err := r.site.CheckProxy(ctx)
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("%s is the stable version, but %w; nothing was rolled back; see: systemctl status dona-proxy.socket dona-proxy %s", r.name, err, r.site.Unit(r.name))
+	if r.skipChecks == "" || ctx.Err() != nil {
+		return err
+	}
+	r.app.Warnf("%s", cliapp.OneLine(err))
+	return nil
 }
 
 func (r *release) printResult(pruned []string) error {
@@ -156,7 +158,7 @@ func (r *release) goForward(ctx context.Context) error {
 	if r.standing == ship.Rejected {
 		return r.repeatVerdict(ctx)
 	}
-	if err := r.warnAboutLostSettings(); err != nil {
+	if err := cmp.Or(r.warnAboutLostSettings(), r.warnAboutLostPaths()); err != nil {
 		return err
 	}
 	steps := []func(context.Context) error{r.migrate, r.takePrecedence}

@@ -35,6 +35,19 @@ func (r *release) warnAboutLostSettings() error {
 	return err
 }
 
+// warnAboutLostPaths covers a path that was removed from the site's list after the stable version got it.
+func (r *release) warnAboutLostPaths() error {
+	if r.history.Stable == "" {
+		return nil
+	}
+	lost, err := r.site.LostPaths(r.history.Stable, r.name)
+	for _, name := range lost {
+		r.app.Warnf("%s does not get the data of %s, which the stable version uses; it stays in %s; to keep using it, pass that path to dona setup %s --persist, and ship again",
+			r.name, name, r.site.DataDir(name), r.service)
+	}
+	return err
+}
+
 // warnAboutReturn describes what changes when the traffic leaves a version for this command's.
 func (r *release) warnAboutReturn(from string) error {
 	if err := r.site.CheckSettings(r.name); err != nil {

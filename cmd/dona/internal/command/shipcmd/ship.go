@@ -107,7 +107,7 @@ Exit codes: 0 it serves through the proxy, 1 it failed or was rolled back, 7 sup
 	f.StringVar(&o.back, "back", "", "roll back to the version `NAME`, or without a name to the previous one, and start it if it has stopped")
 	f.Lookup("back").NoOptDefVal = previous
 	f.BoolVar(&o.exitOnApproval, "exit-on-approval", false, "exit 8 when a step awaits approval")
-	f.DurationVar(&o.maxWait, "max-wait", 0, "exit 10 if the whole command, with its upload and --before, takes longer than this (default: no limit)")
+	f.DurationVar(&o.maxWait, "max-wait", 0, "exit 10 if there is no result this long after the version's start; the release continues (default: no limit)")
 	return cmd
 }
 

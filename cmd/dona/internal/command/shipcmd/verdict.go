@@ -51,22 +51,24 @@ func (r *release) startAndWatch(ctx context.Context) error {
 	if err := start(ctx); err != nil {
 		return err
 	}
-	if err := r.watch(ctx); err != nil {
+	if err := r.withinMaxWait(ctx, r.watch); err != nil {
 		return err
 	}
-	return r.confirmServing(ctx)
+	return r.withinMaxWait(ctx, r.confirmServing)
 }
 
 func (r *release) startStable(ctx context.Context) error {
 	if err := r.startAndAwaitHealth(ctx); err != nil {
 		return err
 	}
-	return r.awaitReturn(ctx)
+	return r.withinMaxWait(ctx, r.awaitReturn)
 }
 
 func (r *release) start(ctx context.Context) (<-chan error, error) {
 	r.note("start " + r.site.Unit(r.name))
-	return r.site.Start(ctx, r.name)
+	started, err := r.site.Start(ctx, r.name)
+	r.startClock()
+	return started, err
 }
 
 // startAndAwaitHealth starts a version whose rollout this command does not follow.
@@ -76,16 +78,26 @@ func (r *release) startAndAwaitHealth(ctx context.Context) error {
 		return err
 	}
 	r.unlock()
-	waiting, stop := context.WithCancel(ctx)
-	var helper sync.WaitGroup
-	helper.Go(func() { r.explainSlowStart(waiting) })
-	err = r.app.Busy("waiting for the health check", func() error { return <-started })
-	stop()
-	helper.Wait()
-	if err != nil {
+	var startErr error
+	err = r.withinMaxWait(ctx, func(ctx context.Context) error {
+		waiting, stop := context.WithCancel(ctx)
+		var helper sync.WaitGroup
+		defer helper.Wait()
+		defer stop()
+		helper.Go(func() { r.explainSlowStart(waiting) })
+		return r.app.Busy("waiting for the health check", func() error {
+			select {
+			case startErr = <-started:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
+	})
+	if startErr != nil {
 		return r.failedStart(ctx)
 	}
-	return nil
+	return err
 }
 
 // explainSlowStart prints what is known about a version that is not healthy after startPatience.
@@ -96,7 +108,7 @@ func (r *release) explainSlowStart(ctx context.Context) {
 	if starting, _ := r.site.IsStarting(ctx, r.name); !starting { // the release itself reports errors
 		return
 	}
-	r.printLastLines(ctx, r.site.Unit(r.name))
+	r.printLastLines(ctx)
 	advice := "if its command or health path is wrong, correct that with dona setup " + r.service
 	if port, _ := r.site.ContainerPort(ctx, r.name); port != "" {
 		advice = fmt.Sprintf("it must listen on 0.0.0.0:%s in its container; if that or its health path is wrong, pass --port or --health to dona setup %s", port, r.service)
@@ -116,7 +128,7 @@ func (r *release) startCanary(ctx context.Context) error {
 		select {
 		case err := <-started:
 			if err != nil {
-				return r.awaitCrashReport(ctx)
+				return r.awaitCrashReport(ctx) // without --max-wait, because this release may not continue
 			}
 			return nil
 		case <-time.After(pollInterval):
@@ -124,6 +136,10 @@ func (r *release) startCanary(ctx context.Context) error {
 		v, err := r.status(r.name)
 		if err != nil || v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT || isStarting(v) {
 			return err
+		}
+		if r.hasExpired() {
+			r.noteContinuation()
+			return cliapp.WaitExpired(r.service, r.maxWait)
 		}
 	}
 }
@@ -149,12 +165,17 @@ func (r *release) failedStart(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r.printLastLines(ctx, r.site.Unit(r.name))
+	r.printLastLines(ctx)
 	return fmt.Errorf("%s did not start; see journalctl -u %s", r.name, r.site.Unit(r.name))
 }
 
-func (r *release) printLastLines(ctx context.Context, unit string) {
-	lines, err := r.site.LastLines(ctx, unit, r.name)
+func (r *release) printLastLines(ctx context.Context) {
+	lines, err := r.site.LastLines(ctx, r.name)
+	r.printLines(ctx, r.site.Unit(r.name), lines, err)
+}
+
+// printLines prints the result of reading a unit's log.
+func (r *release) printLines(ctx context.Context, unit string, lines []string, err error) {
 	if err != nil && ctx.Err() == nil {
 		r.app.Warnf("cannot read the log of %s: %v", r.name, err)
 	}
@@ -248,7 +269,7 @@ func (r *release) afterRejection(ctx context.Context) {
 	v, err := r.status(r.name)
 	neverHealthy := strings.Contains(v.GetReason(), "health check")
 	if v.GetRollout().GetCanaryCrashes() > 0 || neverHealthy || ship.FailedAsFirst(v) {
-		r.printLastLines(ctx, r.site.Unit(r.name))
+		r.printLastLines(ctx)
 	}
 	if ship.FailedAsFirst(v) {
 		err = r.site.Stop(ctx, r.name)
@@ -292,7 +313,7 @@ func (r *release) confirmServing(ctx context.Context) error {
 		return err
 	}
 	if !healthy {
-		r.printLastLines(ctx, r.site.Unit(r.name))
+		r.printLastLines(ctx)
 		return fmt.Errorf("%s is the stable version, but is not healthy; see dona status %s", r.name, r.service)
 	}
 	if rollout := reply.GetRollout(); inProgress(rollout) { // it was requested after this command
