@@ -287,6 +287,10 @@ func TestReloadHasItsOwnCap(t *testing.T) {
 			donav1.ClusterPlugins_ReadPluginArtifact_FullMethodName,
 			donav1.ClusterPlugins_ListProbeConfigs_FullMethodName, // reads every service
 			donav1.Evaluations_EvaluateChecks_FullMethodName,      // may run a load test
+			donav1.Regions_SetRegion_FullMethodName,               // builds the snapshots of every service
+			donav1.Regions_DeleteRegion_FullMethodName,
+			donav1.Regions_GetAttestationIndex_FullMethodName, // reads every audit chain
+			donav1.Regions_ListRecentFlows_FullMethodName,
 		}, method) {
 			t.Errorf("%s may take %v: say here why", method, rule.Cap)
 		}

@@ -30,6 +30,7 @@ var (
 	fleetWarmUp   = flag.Duration("warmup", slowStart, "fleet: wait before measuring; the default outlasts slow start")
 	fleetBaseline = flag.Bool("baseline", true, "fleet: also measure etcd")
 	earlierHost   = flag.String("host", "", "fleet: also run the reports part with this dona-host program, such as an earlier release")
+	fleetBounded  = flag.Bool("boundaries", false, "fleet: spread the endpoints and clients over three regions, each a boundary except on the host of -host")
 	fleetPlain    = flag.Bool("plaintext", false, "fleet: run without TLS, with a development host")
 	fleetPerBatch = flag.Bool("audit-per-batch", false, "fleet: write audit entries for every report instead of summaries")
 	fleetProfile  = flag.String("profile", "", "fleet: write the host's CPU and heap profiles to this directory")

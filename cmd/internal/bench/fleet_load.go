@@ -37,14 +37,19 @@ func (s *site) registerFleet(services int) ([]*dona.Client, error) {
 		return nil, err
 	}
 	return owners, spread(services*(endpointsPerService-1), heartbeat, func(i int) error {
-		return s.register(owners[i%services], serviceName(i%services), fmt.Sprint("endpoint-", 1+i/services), "v1")
+		n := 1 + i/services
+		return s.registerIn(regionOf(n), owners[i%services], serviceName(i%services), fmt.Sprint("endpoint-", n), "v1")
 	})
 }
 
 func (s *site) register(c *dona.Client, service, id, variant string) error {
+	return s.registerIn(fleetRegion, c, service, id, variant)
+}
+
+func (s *site) registerIn(region string, c *dona.Client, service, id, variant string) error {
 	ctx, cancel := context.WithTimeout(s.ctx, fleetPatience)
 	defer cancel()
-	r, err := c.Register(ctx, dona.OwnEndpoint{Service: service, ID: id, Address: endpointAddress, Variant: variant, Region: fleetRegion})
+	r, err := c.Register(ctx, dona.OwnEndpoint{Service: service, ID: id, Address: addressIn(region), Variant: variant, Region: region})
 	if err != nil {
 		return err
 	}
@@ -56,7 +61,7 @@ func (s *site) register(c *dona.Client, service, id, variant string) error {
 func (s *site) configure(service string, flags int) error {
 	err := retry(fleetPatience, 250*time.Millisecond, func(ctx context.Context) error {
 		_, err := s.admin.SetServicePolicy(ctx, &donav1.SetServicePolicyRequest{
-			Service: service, Residency: &donav1.ResidencyPolicy{AllowedRegions: []string{fleetRegion}, RuleId: "eu-only"},
+			Service: service, Residency: &donav1.ResidencyPolicy{AllowedRegions: fleetRegions(), RuleId: "eu-only"},
 			AuditPerBatch: fleetPerBatch,
 		})
 		return err
@@ -75,6 +80,9 @@ func (s *site) setFlag(ctx context.Context, service, flag string) error {
 // startServices starts a host with services that have endpoints, residency and three flags.
 func (s *site) startServices(store string, services int) error {
 	if err := s.startHost(store); err != nil {
+		return err
+	}
+	if err := s.setBoundaries(); err != nil {
 		return err
 	}
 	return s.addServices(services)
@@ -102,7 +110,7 @@ func (s *site) startTraffic(services, clients int) (*traffic, error) {
 	ready, cancelReady := context.WithTimeout(s.ctx, fleetPatience)
 	defer cancelReady()
 	if err := spread(clients, 2*time.Second, func(i int) (err error) {
-		if t.clients[i], err = s.client(serviceName(i % services)); err != nil {
+		if t.clients[i], err = s.clientIn(regionOf(i/services), serviceName(i%services)); err != nil {
 			return err
 		}
 		targets[i] = t.clients[i].Service(serviceName(i % services))

@@ -193,12 +193,14 @@ func (s *site) dialTarget(target, path string, options ...grpc.DialOption) (*grp
 }
 
 // client returns an SDK client of a service, with its own connection.
-func (s *site) client(service string) (*dona.Client, error) {
+func (s *site) client(service string) (*dona.Client, error) { return s.clientIn(fleetRegion, service) }
+
+func (s *site) clientIn(region, service string) (*dona.Client, error) {
 	id, err := newFleetIdentity("svc/" + service)
 	if err != nil {
 		return nil, err
 	}
-	options := []dona.Option{dona.WithIdentity(id), dona.WithCaller(service, fleetRegion), dona.WithoutCache()}
+	options := []dona.Option{dona.WithIdentity(id), dona.WithCaller(service, region), dona.WithoutCache()}
 	if *fleetPlain { // the dialer keeps it from sharing a connection
 		options[0] = dona.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
