@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
+	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
 	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/wiring/loop"
@@ -147,6 +148,7 @@ func (h *Host) wire() error {
 	h.alarms.Poll("plugins", h.plugins.Alarms)
 	h.alarms.Poll("audit", st.Audit.Damaged)
 	h.alarms.Poll(notify.IncidentSource, rollouts.Alarms)
+	h.alarms.Count(notify.IncidentSource, func() int { return summary.CountUrgent(rollouts.Incidents()) })
 	notifier.Releases = rollouts
 	h.alarms.Poll("snapshot", p.feeds.Alarms)
 	h.alarms.Poll("check", checks.Alarms)

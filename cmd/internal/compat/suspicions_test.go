@@ -41,23 +41,40 @@ const failedUsers = 3
 // test of that route, and uncaught errors. Unlike after a promotion, only the test expires during
 // the steps. The returned function checks them through the released proxy.
 func (d *deployment) storeSuspicions(released version) (check func()) {
+	d.startNotesRollout(released)
+	site := d.failSaves(released)
+	test := d.awaitTest()
+	before := d.suspicions()
+
+	return func() {
+		d.awaitEndpoints("notes", 2)
+		d.expectRecords(d.suspicions(), before)
+		d.continueSuspicions(site, test)
+	}
+}
+
+// startNotesRollout returns once the canary of notes has printed a new uncaught error.
+func (d *deployment) startNotesRollout(v version) {
 	d.retry("apply -f", d.Write("notes.yaml", "{service: notes, rollout: {gate: compare, inspect: true}}"))
 	d.enroll("--service notes", "notes")
-	d.serveNotes(released, "v1")
+	d.serveNotes(v, "v1")
 	d.awaitEndpoints("notes", 1) // the first variant to register becomes stable
-	d.serveNotes(released, "v2")
+	d.serveNotes(v, "v2")
 	d.awaitEndpoints("notes", 2)
 	d.retry("rollout start notes --stable v1 --canary v2 --gate compare --steps 50,100 --step 1h")
 
 	// An instance repeats its errors to a new host. These stop, so that only the store has them.
-	instances := []*systest.Process{d.printErrors(released, "v1", oldError), d.printErrors(released, "v2", oldError+newError)}
+	instances := []*systest.Process{d.printErrors(v, "v1", oldError), d.printErrors(v, "v2", oldError+newError)}
 	d.awaitEndpoints("notes", 4)
 	d.awaitNewError(1)
 	for _, instance := range instances {
 		instance.Stop(patience)
 	}
+}
 
-	site := d.startNotesProxy(released, "2001:db8")
+// failSaves returns once the canary of notes has a warning about a route.
+func (d *deployment) failSaves(v version) *notesSite {
+	site := d.startNotesProxy(v, "2001:db8")
 	for range failedUsers - 1 { // the current host also requires that retries fail
 		user := site.newUser("v2")
 		for range 3 {
@@ -70,14 +87,7 @@ func (d *deployment) storeSuspicions(released version) (check func()) {
 		site.newUser("v1").save()
 	}
 	d.awaitRouteWarning(failedUsers)
-	test := d.awaitTest()
-	before := d.suspicions()
-
-	return func() {
-		d.awaitEndpoints("notes", 2)
-		d.expectRecords(d.suspicions(), before)
-		d.continueSuspicions(site, test)
-	}
+	return site
 }
 
 // suspicions returns the records of storeSuspicions that do not expire.

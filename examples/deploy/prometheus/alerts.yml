@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: The callers of {{ $labels.service }} get no endpoint, or almost only failures.
           description: Run dona status {{ $labels.service }} for the cause.
-      - alert: DodonaReleaseAlarm
+      - alert: DodonaReleaseAlarm # the metric omits notices, which dona_rollout_alarms counts too
         expr: max by (job) (dona_alarms{source="rollout"}) > 0 unless on (job) dona_rollout_stuck == 1
         for: 1m
         labels: {severity: critical}

@@ -28,6 +28,7 @@ var earlyActions = map[string]int{"0.1.0": 3, "0.2.0": 34, "0.3.0": 26}
 
 // knownBreaks has the only later required actions that may have the class break, by release and
 // by their "If you" column. The next release shipped them, so undoing one would be another break.
+// Those under 0.8.0 are the cost of repairing its breaks, where both releases' scripts cannot work.
 var knownBreaks = map[string][]string{
 	"0.4.0": {
 		"Set `evidence_wait` together with your own steps",
@@ -36,6 +37,11 @@ var knownBreaks = map[string][]string{
 		"Give `dona run` or `dona register` less time to stop than `--drain-timeout`",
 	},
 	"0.6.0": {"Rely on a bake to roll back a broken write"},
+	"0.7.0": {"Have replaced `dona-compare`, and rely on the host to roll back after the promotion"},
+	"0.8.0": {
+		"Have replaced `dona-compare`, use `bake`, and want server errors after the promotion only to warn",
+		"Alert on `dona_alarms` for a release's notices, such as a fault that both versions have",
+	},
 }
 
 var (

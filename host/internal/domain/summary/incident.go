@@ -72,6 +72,16 @@ func (i Incident) Lapse() (_ Incident, worthANotice bool) {
 	return i, true
 }
 
+// CountUrgent counts the incidents that call for an operator. One without a summary may.
+func CountUrgent(incidents []Incident) (n int) {
+	for _, incident := range incidents {
+		if incident.Summary.GetLevel() != notice {
+			n++
+		}
+	}
+	return n
+}
+
 // Text returns the alarm as one line.
 func (i Incident) Text() string { return "service " + i.Service + ": " + strings.Join(i.Texts, "; ") }
 

@@ -23,6 +23,7 @@ type Set struct {
 	mu      sync.Mutex
 	raised  map[string]entry
 	sources map[string]func() []string
+	counts  map[string]func() int
 }
 
 type entry struct {
@@ -72,6 +73,17 @@ func (s *Set) Poll(source string, active func() []string) {
 	s.sources[source] = active
 }
 
+// Count replaces the number that the metric has for a polled source, which is otherwise that of
+// its alarms. count must not block.
+func (s *Set) Count(source string, count func() int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counts == nil {
+		s.counts = map[string]func() int{}
+	}
+	s.counts[source] = count
+}
+
 // BySource returns the texts of all active alarms.
 func (s *Set) BySource() map[string][]string {
 	active, now := map[string][]string{}, time.Now()
@@ -103,14 +115,21 @@ func (s *Set) List() (lines []string) {
 	return lines
 }
 
-var activeDesc = prometheus.NewDesc("dona_alarms", "Active host alarms, by source.", []string{"source"}, nil)
+var activeDesc = prometheus.NewDesc("dona_alarms", "Active host alarms, by source. The source rollout omits notices.", []string{"source"}, nil)
 
 // Describe implements prometheus.Collector.
 func (s *Set) Describe(ch chan<- *prometheus.Desc) { ch <- activeDesc }
 
 // Collect implements prometheus.Collector.
 func (s *Set) Collect(ch chan<- prometheus.Metric) {
+	s.mu.Lock()
+	counts := maps.Clone(s.counts)
+	s.mu.Unlock()
 	for source, texts := range s.BySource() {
-		ch <- prometheus.MustNewConstMetric(activeDesc, prometheus.GaugeValue, float64(len(texts)), source)
+		n := len(texts)
+		if count := counts[source]; count != nil {
+			n = count()
+		}
+		ch <- prometheus.MustNewConstMetric(activeDesc, prometheus.GaugeValue, float64(n), source)
 	}
 }
