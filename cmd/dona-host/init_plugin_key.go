@@ -60,14 +60,14 @@ func (s *initSettings) setUpPluginKey(dir string, newCluster bool) (advice strin
 }
 
 // savePrivateKey puts the key next to the operators' identities, where dona finds it. For root that
-// file has only the key's path, so that chown -R does not give the key to the host's user along with dir.
+// is only a link, so that chown -R does not give the key to the host's user along with dir.
 func savePrivateKey(dir string, key ed25519.PrivateKey, id string) (advice string, err error) {
 	name := filepath.Join(dir, adminFolder, signingkey.PrivateName)
 	template := ownKeyAdvice
 	if os.Geteuid() == 0 {
 		outside, err := saveOutside(dir, key, id)
 		if err == nil {
-			return fmt.Sprintf(rootKeyAdvice, shellword.Quote(outside)), signingkey.WriteReference(name, outside)
+			return fmt.Sprintf(rootKeyAdvice, shellword.Quote(outside)), os.Symlink(outside, name)
 		}
 		template = strings.Replace(template, "init ran without root", "root has no writable home directory", 1)
 	}
@@ -84,10 +84,7 @@ func saveOutside(dir string, key ed25519.PrivateKey, id string) (string, error) 
 		}
 		state = filepath.Join(home, ".local", "state")
 	}
-	name, err := filepath.Abs(filepath.Join(state, "dona", "plugin-signing-"+id+".key"))
-	if err != nil {
-		return "", err
-	}
+	name := filepath.Join(state, "dona", "plugin-signing-"+id+".key")
 	if strings.HasPrefix(name, dir+string(filepath.Separator)) {
 		return "", errors.New("the home directory is the host's directory")
 	}

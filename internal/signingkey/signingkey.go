@@ -9,10 +9,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"os"
-	"path/filepath"
-	"strings"
-
-	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
 const (
@@ -32,22 +28,6 @@ func WritePrivate(name string, key ed25519.PrivateKey) error {
 		return err
 	}
 	return create(name, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600)
-}
-
-// WriteReference creates a file that has the absolute path of a private key. Unlike a symbolic link, it
-// can be copied by a user who cannot read the key, and after the key is gone.
-func WriteReference(name, key string) error { return create(name, []byte(key+"\n"), 0o600) }
-
-// Resolve returns the path in a file that WriteReference has created. For any other file, including one
-// that cannot be read, it returns name.
-func Resolve(name string) string {
-	const maxPath = 4096
-	text, err := secretfile.ReadPublic(name, maxPath)
-	key := strings.TrimSuffix(string(text), "\n")
-	if err != nil || !filepath.IsAbs(key) || strings.Contains(key, "\n") {
-		return name
-	}
-	return key
 }
 
 // WritePublic creates a file that everyone may read. It never replaces a file.

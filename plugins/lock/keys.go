@@ -8,7 +8,6 @@ import (
 	"encoding/pem"
 	"fmt"
 
-	"github.com/dodona-project/dodona/internal/signingkey"
 	"github.com/dodona-project/dodona/sdk/shared/secretfile"
 )
 
@@ -20,18 +19,8 @@ func KeyID(key ed25519.PublicKey) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-// ReadPrivateKey reads an Ed25519 key in PKCS #8 PEM. The file may instead have the absolute path of the
-// key, as the one that dona-host init creates for root does.
+// ReadPrivateKey reads an Ed25519 key in PKCS #8 PEM.
 func ReadPrivateKey(path string) (ed25519.PrivateKey, error) {
-	key := signingkey.Resolve(path)
-	private, err := readPrivateKey(key)
-	if err != nil && key != path {
-		return nil, fmt.Errorf("%s has only the path of the key: %w", path, err)
-	}
-	return private, err
-}
-
-func readPrivateKey(path string) (ed25519.PrivateKey, error) {
 	text, err := secretfile.Read(path, maxKeyFile)
 	if err != nil {
 		return nil, err

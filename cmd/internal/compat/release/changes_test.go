@@ -37,7 +37,10 @@ var knownBreaks = map[string][]string{
 		"Give `dona run` or `dona register` less time to stop than `--drain-timeout`",
 	},
 	"0.6.0": {"Rely on a bake to roll back a broken write"},
-	"0.7.0": {"Have replaced `dona-compare`, and rely on the host to roll back after the promotion"},
+	"0.7.0": {
+		"Have replaced `dona-compare`, and rely on the host to roll back after the promotion",
+		"Run `dona-host init` as root, and then follow the links in its directory as another user, or without root's home",
+	},
 	"0.8.0": {
 		"Have replaced `dona-compare`, use `bake`, and want server errors after the promotion only to warn",
 		"Alert on `dona_alarms` for a release's notices, such as a fault that both versions have",

@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest/workload"
-	"github.com/dodona-project/dodona/internal/signingkey"
 	"github.com/dodona-project/dodona/internal/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -64,7 +63,9 @@ func TestFirstProbeOfANewCluster(t *testing.T) {
 	if _, err := os.Lstat(s.Path("b/admin/plugin-signing.key")); err == nil {
 		t.Error("the second host created a key of its own")
 	}
-	if key := signingkey.Resolve(s.Path("a/admin/plugin-signing.key")); os.Geteuid() == 0 && strings.HasPrefix(key, s.Path("a")) {
+	if key, err := filepath.EvalSymlinks(s.Path("a/admin/plugin-signing.key")); err != nil {
+		t.Fatal(err)
+	} else if os.Geteuid() == 0 && strings.HasPrefix(key, s.Path("a")) {
 		t.Errorf("root's key is in the host's directory: %s", key)
 	}
 
@@ -142,6 +143,9 @@ func TestInitCreatesAKeyOnlyForANewCluster(t *testing.T) {
 	systest.Must(t, err)
 	_, err = s.Run(s.Program("dona-host"), "init", "own", "--plugin-public-key", "own.key.pub")
 	systest.Must(t, err)
+	if _, err := os.Lstat(s.Path("own/admin/plugin-signing.key")); err == nil {
+		t.Error("the directory has a link, although it was given a key")
+	}
 	given, _ := os.ReadFile(s.Path("own.key.pub"))
 	if trusted, err := os.ReadFile(s.Path("own/data/ca/plugin-signing.pub")); err != nil || string(trusted) != string(given) {
 		t.Errorf("the host trusts %q: %v", trusted, err)

@@ -24,13 +24,12 @@ func signingKeyFile(a *cliapp.App, flag string) (string, error) {
 	}
 	advice := "set --key or DONA_PLUGIN_KEY (see dona plugin cluster keygen)"
 	for _, name := range candidates {
-		key := signingkey.Resolve(name)
-		f, err := os.Open(key)
+		f, err := os.Open(name)
 		if err == nil {
 			return name, f.Close()
 		}
 		if _, missing := os.Lstat(name); missing == nil && errors.Is(err, fs.ErrPermission) {
-			advice += ", or run the command as the owner of " + key
+			advice += ", or run the command as the owner of " + name
 			break
 		}
 	}
