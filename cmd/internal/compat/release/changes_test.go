@@ -44,6 +44,11 @@ var knownBreaks = map[string][]string{
 	"0.8.0": {
 		"Have replaced `dona-compare`, use `bake`, and want server errors after the promotion only to warn",
 		"Alert on `dona_alarms` for a release's notices, such as a fault that both versions have",
+		"Rely on `dona ship --max-wait` to end a stalled upload, a long `--before` command or a wait for another release",
+		"Rely on `dona ship --skip-checks` to fail when the site does not respond through the proxy, or on any `dona ship` to fail for your application's own status 503",
+		"Remove a persistent path by leaving it out of `dona setup --persist`, or replace it with one that contains it or is inside it",
+		"Run `dona compare` without `--pages` on a slow site, in a job with a short time limit",
+		"Rely on the rehearsal to find a download that fails only for GET, or whose body is an error page with another type than HTML",
 	},
 }
 
