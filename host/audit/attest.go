@@ -240,7 +240,7 @@ func (a *Attester) read(ctx context.Context, run *run) (r *attest.Report, newest
 	if !run.full && !cov.final {
 		// The entry before from_seq is read for its hash.
 		if err := a.Log.eachStored(ctx, a.Store, q.Chain, max(q.FromSeq, oldest+1)-1, r.Head.Seq, func(line store.LogEntry) error {
-			if err := run.add(line, prev); err != nil {
+			if err := run.add(line, prev, period); err != nil {
 				return err
 			}
 			if prev = sha256.Sum256(line.Payload); run.full {
@@ -294,8 +294,9 @@ func newRun(q Question) *run {
 	return r
 }
 
-// add takes the next entry; prev is the hash of the one before it.
-func (r *run) add(line store.LogEntry, prev [32]byte) error {
+// add takes the next entry; prev is the hash of the one before it, and matters only until the run
+// has begun.
+func (r *run) add(line store.LogEntry, prev [32]byte, period func([]byte) (int64, int64, error)) error {
 	if line.Seq < r.q.FromSeq {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/host/refusal"
@@ -94,7 +95,11 @@ func (r *Retention) feed(ctx context.Context, segments []segment, run *run) erro
 		if run.full {
 			break
 		}
-		c, err := r.load(ctx, run.q.Chain, s)
+		var err error
+		c, kept := r.unfinished.take(run.q, s)
+		if !kept {
+			c, err = r.load(ctx, run.q.Chain, s)
+		}
 		if err != nil {
 			r.resync.Store(true)
 			return &refusal.Error{Kind: refusal.Precondition, Reason: "audit",
@@ -102,10 +107,16 @@ func (r *Retention) feed(ctx context.Context, segments []segment, run *run) erro
 		}
 		prev, before := s.prev, len(run.entries)
 		for i, line := range c.lines {
-			if err := run.add(store.LogEntry{Seq: s.first + uint64(i), Payload: line}, prev); err != nil {
+			if err := run.add(store.LogEntry{Seq: s.first + uint64(i), Payload: line}, prev, verifiedPeriod); err != nil {
 				return err
 			}
-			prev = sha256.Sum256(line)
+			if run.full {
+				r.unfinished.keep(run.q, s, c)
+				break
+			}
+			if run.first == 0 {
+				prev = sha256.Sum256(line)
+			}
 		}
 		if run.q.Evidence {
 			for _, name := range evidenceNames(run.entries[before:]) {
@@ -116,4 +127,41 @@ func (r *Retention) feed(ctx context.Context, segments []segment, run *run) erro
 		}
 	}
 	return nil
+}
+
+// maxUnfinished limits what abandoned fetches leave in memory.
+const maxUnfinished = 8
+
+// unfinished keeps the segments in which reports ended for the reports that continue them.
+// Otherwise a long fetch would decompress and verify most segments twice.
+type unfinished struct {
+	mu       sync.Mutex
+	segments []keptSegment // oldest first
+}
+
+type keptSegment struct {
+	chain, nonce string
+	hash         [32]byte
+	contents     contents
+}
+
+func (u *unfinished) keep(q Question, s segment, c contents) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.segments) == maxUnfinished {
+		u.segments = slices.Delete(u.segments, 0, 1)
+	}
+	u.segments = append(u.segments, keptSegment{q.Chain, q.Nonce, s.hash, c})
+}
+
+func (u *unfinished) take(q Question, s segment) (c contents, found bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	i := slices.IndexFunc(u.segments, func(k keptSegment) bool { return k.chain == q.Chain && k.nonce == q.Nonce && k.hash == s.hash })
+	if i < 0 || q.FromSeq == 0 {
+		return c, false
+	}
+	c = u.segments[i].contents
+	u.segments = slices.Delete(u.segments, i, i+1)
+	return c, true
 }

@@ -107,17 +107,28 @@ func (l *Log) catalog(tx store.ReadTx, chain string) (c catalog, err error) {
 // period returns the time that an entry covers. A summary covers the time from its
 // first report until it was chained.
 func period(line []byte) (fromMS, toMS int64, err error) {
-	e, err := attest.ParseEntry(line)
-	if err != nil {
+	if _, err := attest.ParseEntry(line); err != nil {
 		return 0, 0, err
 	}
-	if _, rest, found := bytes.Cut(line, []byte(`"from_ms":"`)); found {
+	return verifiedPeriod(line)
+}
+
+// verifiedPeriod is period for a line that is known to be well-formed. Parsing it again would take
+// a quarter of the time of a report.
+func verifiedPeriod(line []byte) (fromMS, toMS int64, err error) {
+	_, rest, _ := bytes.Cut(line, []byte(`"time_ms":`))
+	digits, rest, _ := bytes.Cut(rest, []byte(`,`))
+	if toMS, err = strconv.ParseInt(string(digits), 10, 64); err != nil {
+		return 0, 0, err
+	}
+	// The quote is so frequent that searching for it is slow.
+	if before, rest, found := bytes.Cut(rest, []byte(`from_ms":"`)); found && bytes.HasSuffix(before, []byte(`"`)) {
 		digits, _, _ := bytes.Cut(rest, []byte(`"`))
 		if from, err := strconv.ParseInt(string(digits), 10, 64); err == nil {
-			return min(from, e.TimeMS), e.TimeMS, nil
+			return min(from, toMS), toMS, nil
 		}
 	}
-	return e.TimeMS, e.TimeMS, nil
+	return toMS, toMS, nil
 }
 
 // describe verifies that lines, which must not be empty, are consecutive entries.
@@ -132,7 +143,7 @@ func describe(chain string, lines [][]byte) (s segment, err error) {
 	}
 	s = segment{first: first.Seq, last: end.Seq(), prev: first.Prev, hash: end.Hash(), minMS: first.TimeMS, maxMS: first.TimeMS}
 	for _, line := range lines {
-		from, to, err := period(line)
+		from, to, err := verifiedPeriod(line)
 		if err != nil {
 			return s, err
 		}

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -92,7 +93,11 @@ func decompress(data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(r, MaxFileBytes))
+	// The file ends with the size of its contents, which saves growing the buffer.
+	size := min(binary.LittleEndian.Uint32(data[len(data)-4:]), 2*segmentBytes)
+	text := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	_, err = text.ReadFrom(io.LimitReader(r, MaxFileBytes))
+	return text.Bytes(), err
 }
 
 // archiveDir is the directory of one chain's segments.

@@ -48,6 +48,8 @@ type Retention struct {
 	pins     atomic.Int32 // backups in progress
 	verified verifications
 	resync   atomic.Bool // a segment failed, so RunSync must revisit unchanged chains
+
+	unfinished unfinished
 }
 
 // NewRetention returns a Retention. One host should call Run, and every host RunSync.
