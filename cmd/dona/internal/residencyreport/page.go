@@ -28,7 +28,7 @@ const (
 	maxFindingRows = 50
 	maxTotalRows   = 200
 	maxGapRows     = 15
-	// overviewAbove is the number of rows above which the totals also have sums by service.
+	// overviewAbove is the number of rows above which the totals also have sums by service and by caller.
 	overviewAbove = 25
 )
 
@@ -55,7 +55,7 @@ type page struct {
 	Unbounded uint64     // of the unproven calls, those from outside the boundary
 	Left      []findings // one for each status
 	Doubts    []findings
-	ByService []sum
+	Overviews []overview
 	All       table
 	Legend    []*status // of All
 	GapGroups []gapTable
@@ -87,7 +87,12 @@ type gapTable struct {
 	HasSubject, HasTimeLength bool
 }
 
-// A sum has the calls to one service, in the order of the tones.
+type overview struct {
+	Title string
+	Sums  []sum
+}
+
+// A sum has the calls of one service or caller, in the order of the tones.
 type sum struct {
 	Name   string
 	Calls  uint64
@@ -137,7 +142,10 @@ func (r *Report) page() *page {
 		return cmp.Or(cmp.Compare(a.Caller, b.Caller), cmp.Compare(a.Service, b.Service), cmp.Compare(a.CallerRegion, b.CallerRegion))
 	})
 	if len(flows) > overviewAbove {
-		p.ByService = sumByService(flows)
+		p.Overviews = []overview{
+			sumBy("service", flows, func(f Flow) string { return f.Service }),
+			sumBy("caller", flows, func(f Flow) string { return f.Caller }),
+		}
 	}
 	for _, group := range r.gapGroups() {
 		shown := min(len(group.Gaps), maxGapRows)
@@ -197,19 +205,21 @@ func callsOf(flows []Flow) (calls uint64) {
 	return calls
 }
 
-func sumByService(flows []Flow) (sums []sum) {
+func sumBy(title string, flows []Flow, nameOf func(Flow) string) overview {
 	byName := map[string]*sum{}
 	for _, f := range flows {
-		if byName[f.Service] == nil {
-			byName[f.Service] = &sum{Name: f.Service, ByTone: make([]uint64, len(tones))}
+		name := nameOf(f)
+		if byName[name] == nil {
+			byName[name] = &sum{Name: name, ByTone: make([]uint64, len(tones))}
 		}
-		add(&byName[f.Service].Calls, f.Count)
-		add(&byName[f.Service].ByTone[severity(f.status.Tone)], f.Count)
+		add(&byName[name].Calls, f.Count)
+		add(&byName[name].ByTone[severity(f.status.Tone)], f.Count)
 	}
+	o := overview{Title: title}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		sums = append(sums, *byName[name])
+		o.Sums = append(o.Sums, *byName[name])
 	}
-	return sums
+	return o
 }
 
 // Subject names the caller, service or boundary that a gap concerns, if any.

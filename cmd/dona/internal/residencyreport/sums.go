@@ -23,6 +23,8 @@ type chainSums struct {
 	flows   map[residency.Route]*Flow
 	gaps    map[Gap]*Gap // by their fields that are not numbers
 	changes []Change     // also those after the period
+
+	lastRows []*Flow // of the previous call.flow entry, which the next one usually repeats
 }
 
 func newChainSums(name string, asked attestindex.Asked) *chainSums {
@@ -79,18 +81,25 @@ func spanOf(e *attestset.Entry) Span {
 }
 
 func (s *chainSums) addFlows(e *attestset.Entry, span Span) error {
+	i := 0
 	return residency.EachFlow(e.Value, func(row residency.Flow) {
-		f := s.flows[row.Route]
-		if f == nil {
-			f = s.newFlow(row.Route)
+		if i == len(s.lastRows) {
+			s.lastRows = append(s.lastRows, s.flow(row.Route))
+		} else if s.lastRows[i].route() != row.Route { // comparing is faster than hashing
+			s.lastRows[i] = s.flow(row.Route)
 		}
+		f := s.lastRows[i]
+		i++
 		add(&f.Count, row.Count)
 		add(&f.Failed, row.Failed)
 		f.include(span)
 	})
 }
 
-func (s *chainSums) newFlow(route residency.Route) *Flow {
+func (s *chainSums) flow(route residency.Route) *Flow {
+	if f := s.flows[route]; f != nil {
+		return f
+	}
 	values := route.Values()
 	for i, value := range values {
 		values[i] = strings.Clone(value) // not to keep the whole entry

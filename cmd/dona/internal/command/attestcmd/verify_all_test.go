@@ -188,7 +188,7 @@ func TestUnavailableEntriesAreAGapOnlyInsideThePeriod(t *testing.T) {
 		c.day(25)
 		_, err := c.attester.Archive.Prune(t.Context(), operator, "", 10*day, false)
 		c.check(err)
-		r, _ := c.report(c.fetch(), 0)
+		r, _ := c.report(c.fetch("--max-entries", "1"), 0) // each report ends within a segment
 		if r.Verdict != residencyreport.Contained || r.Totals.Bounded != 1010 {
 			t.Fatalf("with an archive: %s", r.Conclusion)
 		}
