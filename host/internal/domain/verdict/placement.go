@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"fmt"
+	"math"
 
 	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
@@ -73,35 +74,57 @@ func comparing(rule func(*Input) (Check, bool)) func(*Input) (Check, bool) {
 func (t Traffic) uncompared() *statev1.Histogram { return tally.SumAfter(t.Uncompared, t.Second-60) }
 
 // uncomparedCalls evaluates the canary where stable does not run. As after a promotion, there is no
-// control group, so it holds for far more symptoms than usual. It rolls back only if most calls fail.
+// control group, so it holds for far more symptoms than usual, and rolls back only a canary that is broken.
 func (in *Input) uncomparedCalls() (Check, bool) {
-	t, p := in.Traffic, in.Plan
-	hostCompares := p.comparisonDecides() && !in.Comparison.Replaced
-	if t.Alike == nil || !hostCompares && !p.relativeLimits() {
+	hostCompares := in.Plan.comparisonDecides() && !in.Comparison.Replaced
+	if in.Traffic.Alike == nil || !hostCompares && !in.Plan.relativeLimits() {
 		return Check{}, false
 	}
-	c := Check{Name: uncomparedName, Provider: Provider, Bound: "no more symptoms than usual"}
-	where := fmt.Sprintf("on %s where %s cannot be compared%s", p.Canary, p.Stable, in.placementNote())
-	advice := func(symptom string) string { return p.acceptAdvice() + " --difference " + symptom }
-	recent := FailuresAfter(t.Uncompared, t.Second-60, in.Usual)
-	failed, _ := recent.latest(^uint64(0))
-	limit := max(minFailureLimit, p.ErrorLimit(), farAbove(tally.Failures(t.Alike.Last60.Stable).Value()))
-	stableWorks := !in.Fleet.StableDown && t.StableRecent.Serving(latestCalls)
+	c := in.uncomparedFailures()
+	if c.Verdict == Pass && hostCompares {
+		c = in.uncomparedSymptom()
+	}
+	if c.Verdict == Pass || c.Verdict == Missing && !hostCompares { // againstStable holds for its own limits
+		return Check{}, false
+	}
+	if in.Fleet.StableDown || !in.Traffic.StableRecent.Serving(latestCalls) {
+		c.Verdict = Missing
+	}
+	c.Name, c.Provider, c.Bound = uncomparedName, Provider, "no more symptoms than usual"
+	c.Detail += fmt.Sprintf(" on %s where %s cannot be compared%s", in.Plan.Canary, in.Plan.Stable, in.placementNote())
+	if c.Verdict == Missing && hostCompares {
+		c.Detail += fmt.Sprintf("; %s --difference %s", in.Plan.acceptAdvice(), c.Difference)
+	}
+	c.Difference = "" // only the gate's plugin names the differences of a rollout
+	return c, true
+}
+
+func (in *Input) uncomparedFailures() (c Check) {
+	t := in.Traffic
+	failed, _ := FailuresAfter(t.Uncompared, t.Second-60, in.Usual).latest(math.MaxUint64)
+	limit := max(minFailureLimit, in.Plan.ErrorLimit(), farAbove(tally.Failures(t.Alike.Last60.Stable).Value()))
+	c.Difference = classify.Failure.String()
 	switch {
-	case classify.Covers(in.Comparison.Accepted, classify.Failure.String()) && !p.relativeLimits():
-	case stableWorks && failed.Surprise(max(limit, mostRate)) > breachSurprise:
-		return c.with(Breach, "%s recent requests failed %s", failed, where), true
-	case hostCompares && failed.Surprise(limit) > holdSurprise && failed.Bad >= minBad:
-		return c.with(Missing, "%s recent requests failed %s; %s", failed, where, advice(classify.Failure.String())), true
+	case classify.Covers(in.Comparison.Accepted, c.Difference) && !in.Plan.relativeLimits():
+	case failed.Surprise(max(limit, mostRate)) > breachSurprise:
+		return c.with(Breach, "%s recent requests failed", failed)
+	case failed.Surprise(limit) > holdSurprise && failed.Bad >= minBad:
+		return c.with(Missing, "%s recent requests failed", failed)
 	}
-	if !hostCompares {
-		return Check{}, false
+	return Check{Verdict: Pass}
+}
+
+func (in *Input) uncomparedSymptom() (c Check) {
+	t := in.Traffic
+	observed := in.sinceFirstStep(t.Uncompared.GetObservations())
+	p, rate, found := newSymptom(&statev1.Window{Observations: observed, WorkingRoutes: t.WorkingRoutes}, in.Usual, in.Comparison.Accepted)
+	if !found || p.symptom == classify.Slow { // a region may be slower than the service as a whole
+		return Check{Verdict: Pass}
 	}
-	w := &statev1.Window{Observations: in.sinceFirstStep(t.Uncompared.GetObservations()), WorkingRoutes: t.WorkingRoutes}
-	symptom, rate, usual := newSymptom(w, in.Usual, in.Comparison.Accepted)
-	if symptom == classify.None || symptom == classify.Slow { // a region may be slower than the service as a whole
-		return Check{}, false
+	c.Verdict, c.Difference = Missing, p.symptom.String()
+	nearlyAll := len(observed) >= endedCalls && p.rate(observed.last(endedCalls)).Value() >= BrokenRate
+	if nearlyAll && !mostly(p.rate(t.StableCalls.last(endedCalls))) {
+		c.Verdict = Breach
 	}
-	const format = "%s in %s recent requests, against %.0f%% before the rollout, %s; %s"
-	return c.with(Missing, format, nounOf(symptom.String()), rate, 100*usual, where, advice(symptom.String())), true
+	return c.with(c.Verdict, "%s in %s recent requests", nounOf(c.Difference), rate)
 }

@@ -71,24 +71,24 @@ func NewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string, 
 	case !enough:
 		return was
 	}
-	s, rate, before := newSymptom(w, usual, accepted)
-	if s == classify.None {
+	p, rate, found := newSymptom(w, usual, accepted)
+	if !found {
 		return ""
 	}
-	return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(s.String()), rate, 100*before))
+	return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(p.symptom.String()), rate, 100*p.usual))
 }
 
-// newSymptom returns None if no symptom qualifies, or if the calls are too few.
-func newSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string) (_ classify.Symptom, _ tally.Rate, usualRate float64) {
+// newSymptom finds none if no symptom qualifies, or if the calls are too few.
+func newSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string) (_ probe, _ tally.Rate, found bool) {
 	latest, enough := Observations(w.GetObservations()).onWorkingRoutes(w.GetWorkingRoutes()).latest(symptomCalls, symptomSeconds)
 	for s := classify.NotFound; enough && s < classify.None; s++ {
 		p, known := newProbe(s, usual, accepted)
 		p = p.withIndexPages(usual)
 		if known && p.widespread(latest, w.GetWorkingRoutes()) {
-			return s, p.rate(latest), p.usual
+			return p, p.rate(latest), true
 		}
 	}
-	return classify.None, tally.Rate{}, 0
+	return probe{}, tally.Rate{}, false
 }
 
 // PreventsStop reports whether the very latest calls fail too often for a standby to stop. It

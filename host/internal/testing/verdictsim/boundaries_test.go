@@ -25,6 +25,10 @@ var (
 // layout has the regions of the endpoints, and those of the proxies, which have equal traffic.
 type layout struct{ stable, canary, callers []string }
 
+func canaryInEU(callers ...string) *layout {
+	return &layout{stable: everywhere, canary: []string{"eu"}, callers: callers}
+}
+
 func (s *simulation) proxyRegions() []string {
 	if s.layout != nil {
 		return s.layout.callers
@@ -112,8 +116,9 @@ func TestUnequalPlacementCausesNoRollback(t *testing.T) {
 		"compare/a route":         {regions: "a route fails in eu"},
 		"compare/other pages":     {regions: "eu callers lack a page"},
 		"compare/without cookies": {scenario{notSticky: true}, "eu fails 20%"},
+		"compare/outside callers": {scenario{layout: canaryInEU("ch", "us", "us")}, "eu fails 20%"},
 		"compare_stable":          {scenario{gate: "threshold", settings: relativeErrors}, "eu fails 20%"},
-		"ratio/slow":              {scenario{settings: relativeLatency}, "eu is slow"},
+		"ratio/slow":              {scenario{settings: relativeLatency, layout: canaryInEU("eu", "ch", "ch", "ch", "ch", "ch")}, "eu is slow"},
 		"ratio/slow later":        {scenario{settings: relativeLatency}, "only eu is fast"},
 		"ratio/distance":          {scenario{settings: relativeLatency}, "distance"},
 	} {
@@ -126,7 +131,7 @@ func TestUnequalPlacementCausesNoRollback(t *testing.T) {
 				}
 			}
 			c.release, c.before, c.rate = release{respond: unequalRegions[c.regions]}, time.Minute, 15
-			c.layout = &layout{stable: everywhere, canary: []string{"eu"}, callers: []string{"eu", "ch", "us", "us"}}
+			c.layout = cmp.Or(c.layout, canaryInEU("eu", "ch", "us", "us"))
 			c.run(t, func(t *testing.T, s *simulation) {
 				for !s.waitsForBoundary() {
 					if status := s.replay(10 * time.Second); status.EndedUnix != 0 || time.Since(s.started) > time.Hour {
@@ -197,7 +202,7 @@ func TestBadCanaryInOneBoundaryIsRolledBack(t *testing.T) {
 		"ratio":                {scenario{release: named("10 times slower"), gate: "sequential", settings: relativeLatency}, everywhere},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.layout, c.before = &layout{stable: everywhere, canary: []string{"eu"}, callers: c.callers}, time.Minute
+			c.layout, c.before = canaryInEU(c.callers...), time.Minute
 			c.run(t, func(t *testing.T, s *simulation) {
 				status := s.expect(15*time.Minute, rolledBack, "")
 				t.Logf("after %s: %s", time.Since(s.started), status.Reason)
@@ -212,8 +217,8 @@ func TestBadCanaryInPlace(t *testing.T) {
 		reason  string
 	}{
 		"fails":          {release{respond: onCanary(func(x *exchange) { x.failIf(true) })}, "^deferred because v1 has no endpoint in boundary eu: .* recent requests failed on v2"},
-		"fails at times": {named("fails 20%"), "recent requests failed on v2 where v1 cannot be compared; v1 has no endpoint in boundary eu"},
-		"always 404":     {named("always 404"), "not-found responses in .* where v1 cannot be compared; v1 has no endpoint in boundary eu"},
+		"fails at times": {named("fails 20%"), "^step .* recent requests failed on v2 where v1 cannot be compared; v1 has no endpoint in boundary eu"},
+		"always 404":     {named("always 404"), "^deferred because v1 has no endpoint in boundary eu: .* not-found responses in .* on v2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inPlace := scenario{release: c.release, before: time.Minute, layout: &layout{stable: everywhere, callers: everywhere}}
