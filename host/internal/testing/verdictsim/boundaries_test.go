@@ -101,7 +101,8 @@ func relativeLatency(r *donav1.StartRolloutRequest) { r.MaxLatencyRatio, r.Laten
 
 // waitsForBoundary reports whether the rollout has passed every step that it can without one.
 func (s *simulation) waitsForBoundary() bool {
-	return strings.HasSuffix(s.summary().Headline, "so the step to 100% waits")
+	reason := s.detail().Status.Reason
+	return strings.HasSuffix(reason, "boundary ch, so the step to 100% waits") && strings.Count(reason, "MISSING") == 1
 }
 
 func TestUnequalPlacementCausesNoRollback(t *testing.T) {
@@ -134,7 +135,7 @@ func TestUnequalPlacementCausesNoRollback(t *testing.T) {
 			c.layout = cmp.Or(c.layout, canaryInEU("eu", "ch", "us", "us"))
 			c.run(t, func(t *testing.T, s *simulation) {
 				for !s.waitsForBoundary() {
-					if status := s.replay(10 * time.Second); status.EndedUnix != 0 || time.Since(s.started) > time.Hour {
+					if status := s.replay(10 * time.Second); status.EndedUnix != 0 || time.Since(s.started) > 40*time.Minute {
 						t.Fatalf("after %s: %s: %s", time.Since(s.started), status.State, status.Reason)
 					}
 				}
