@@ -15,7 +15,6 @@ func TestOrdersStayInsideTheirBoundary(t *testing.T) {
 	s.openForOrders()
 	s.awaitServed(euWest, "pay", "v1", usEast)
 	s.pauseOrders()
-	s.awaitTotals()
 
 	s.stage("the boundary")
 	s.defineRegions()

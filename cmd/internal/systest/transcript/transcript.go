@@ -43,6 +43,8 @@ var varying = []struct {
 	{regexp.MustCompile(`\b(\d+ min )?[\d.]+ (s|min)\b|\b(\d+m)?\d+s\b`), "DURATION"},
 	{regexp.MustCompile(`\b(requests|visitors) \d+ \d+`), "$1 N N"},
 	{regexp.MustCompile(`\b(\d+ of )?\d+ (request|user|visitor)s?\b`), "N ${2}s"},
+	{regexp.MustCompile(`\b\d+ (recorded )?calls\b`), "N calls"},
+	{regexp.MustCompile(`\b\d+ [A-Z][a-z]{2} \d{4} TIME`), "TIME"},
 	{regexp.MustCompile(`\b(0 of|affected:) \d+`), "$1 N"},
 	{regexp.MustCompile(`\b(ready \S+ file) \d+`), "$1 PID"},
 }
