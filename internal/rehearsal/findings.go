@@ -85,6 +85,23 @@ func (f *findings) noteCompared(p *page, canary *fetch.View) {
 	if message != "" && !f.isAccepted(p, comparison.NewException) {
 		f.ledger.notePage(p, urgent, f.hideCredentials(rules.DescribeError(message, p.mayQuote())))
 	}
+	logged := rules.NewConsoleError(f.comparer.pairOf(p, canary))
+	if logged != "" && !f.isAccepted(p, comparison.NewException) {
+		f.noteConsoleError(p, canary, logged)
+	}
+}
+
+// noteConsoleError names the first page that logs an error, and quotes only a public one.
+func (f *findings) noteConsoleError(p *page, canary *fetch.View, text string) {
+	what := "logs "
+	if slices.Contains(canary.Shown.CaughtExceptions, text) {
+		what = "throws "
+	}
+	what += f.hideCredentials(rules.Printable(text))
+	if !p.mayQuote() {
+		what = "logs an error"
+	}
+	f.ledger.noteOnce(p, what+consoleMark)
 }
 
 func (f *findings) recordFirstMatch(ctx context.Context, p *page, canary *fetch.View) {
@@ -149,9 +166,6 @@ func (f *findings) noteNewPage(p *page, canary *fetch.View) {
 
 // recordDeadFiles lists the files that a page newly refers to, and that never worked.
 func (f *findings) recordDeadFiles(p *page, canary *fetch.View) {
-	if p.isAdded && !p.isLinkedOn(discover.Canary) { // such as a template in a directory
-		return
-	}
 	for _, file := range canary.BrokenFiles() {
 		isOfNewPage := file.IsScript() && !p.Reference.Succeeded()
 		hasOwnNote := isOfNewPage || file.Kind.IsCode() && !p.Crawled
@@ -219,14 +233,16 @@ func (f *findings) finish(ctx context.Context) {
 	f.files.finish(ctx, f.siteMap.baseline.endpoint())
 }
 
-// deadLinks returns and notes those of the samples and of the crawl that are not differences.
+// deadLinks returns and notes those of the samples and of the crawl that are not differences. That
+// includes the links of a page to which no link leads, because a script or a bookmark may.
 func (f *findings) deadLinks() []report.DeadLink {
 	dead := f.comparer.links.dead
 	outcomes := map[string]outcome{}
 	for _, p := range f.ledger.pages {
 		name := f.ledger.nameOf(p)
 		outcomes[name] = p.outcome
-		isDead := p.isMissing && p.isLinkedOn(discover.Canary) && !f.isAccepted(p, classify.NotFound.String())
+		hasLink := p.link != nil && p.link.Linked&discover.Canary != 0
+		isDead := p.isMissing && hasLink && !f.isAccepted(p, classify.NotFound.String())
 		if isDead && (p.link.IsNew() || p.outcome == removed) {
 			dead = append(dead, report.DeadLink{Page: p.link.Source, Link: name, Reason: p.absence})
 		}

@@ -143,6 +143,9 @@ func TestInitCreatesAKeyOnlyForANewCluster(t *testing.T) {
 	systest.Must(t, err)
 	_, err = s.Run(s.Program("dona-host"), "init", "own", "--plugin-public-key", "own.key.pub")
 	systest.Must(t, err)
+	if _, err := os.Lstat(s.Path("own/admin/plugin-signing.key")); err == nil {
+		t.Error("the directory has a link, although it was given a key")
+	}
 	given, _ := os.ReadFile(s.Path("own.key.pub"))
 	if trusted, err := os.ReadFile(s.Path("own/data/ca/plugin-signing.pub")); err != nil || string(trusted) != string(given) {
 		t.Errorf("the host trusts %q: %v", trusted, err)
