@@ -105,7 +105,7 @@ type Page struct {
 	URL        string   `json:"url"`
 	Text       string   `json:"text"`      // visible
 	Truncated  bool     `json:"truncated"` // Text is only its beginning
-	Links      []string `json:"links"`     // without nofollow or an action
+	Links      []string `json:"links"`     // in order and with repetitions, but without nofollow or an action
 	Password   bool     `json:"password"`  // it has a login form
 	Passwords  int      `json:"passwords"` // visible password fields, also of other forms
 	Alerts     []Alert  `json:"alerts"`
@@ -131,6 +131,7 @@ type Events struct {
 	// Exceptions and LoggedErrors came before any withheld request failed, so that did not cause them.
 	Exceptions       []string
 	LoggedErrors     int
+	ConsoleErrors    []string // the distinct texts of LoggedErrors
 	CaughtExceptions []string // the Error objects among LoggedErrors
 	LateExceptions   []string
 
