@@ -59,6 +59,7 @@ func TestDocumentedCheck(t *testing.T) {
 	for name, p := range map[string]Page{
 		"the published report": vector, "all": sign(report(all, hashes, 1, 8)),
 		"a page in the middle": sign(since(report(all, hashes, 3, 6))), "one entry": sign(since(report(all, hashes, 8, 8))),
+		"a period without entries": sign(since(report(all, hashes, 0, 0))),
 	} {
 		if out, err := run(p, public); err != nil {
 			t.Errorf("%s: %v\n%s", name, err, out)
@@ -88,6 +89,7 @@ func TestDocumentedCheck(t *testing.T) {
 		"the first dropped, with all its numbers": func(r *Report) {
 			r.Entries, r.FirstSeq, r.FirstPrev = r.Entries[1:], 2, hex.EncodeToString(hashes[1][:])
 		},
+		"all dropped":       func(r *Report) { *r = *report(all, hashes, 0, 0) },
 		"inserted":          func(r *Report) { r.Entries = append(r.Entries[:4:4], r.Entries[3:]...) },
 		"another chain's":   func(r *Report) { r.Entries[4] = other[4] },
 		"another beginning": func(r *Report) { r.TrustDomain = "other.org" },
