@@ -168,7 +168,8 @@ func (r *Report) doubts() (clauses []string) {
 	if gaps {
 		clauses = append(clauses, "the record has gaps")
 	}
-	switch names := boundaryNames(absentNames); {
+	names := boundaryNames(absentNames)
+	switch {
 	case len(absent) > 0 && slices.Equal(absent, unrecorded):
 		clauses = append(clauses, fmt.Sprintf("%s did not exist and no calls were recorded %s", names, r.during(absent)))
 		unrecorded = nil

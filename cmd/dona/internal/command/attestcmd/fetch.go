@@ -267,12 +267,13 @@ func parseReport(reply *donav1.AttestationReply, request *donav1.AttestationRequ
 	bad := func(format string, args ...any) (*attest.Report, error) {
 		return nil, unverified(&attest.Fault{Chain: r.Service, Cause: fmt.Sprintf(format, args...)})
 	}
+	wrongStart := request.FromSeq != 0 && len(r.Entries) > 0 && r.FirstSeq != request.FromSeq
 	switch {
 	case r.Service != request.Service:
 		return bad("the report is not for %s", request.Service)
 	case r.Nonce != request.Nonce:
 		return bad("the report's nonce does not match the request; it may be a replay")
-	case request.FromSeq != 0 && len(r.Entries) > 0 && r.FirstSeq != request.FromSeq, r.NextSeq != 0 && r.NextSeq <= request.FromSeq:
+	case wrongStart, r.NextSeq != 0 && r.NextSeq <= request.FromSeq:
 		return bad("the report starts at entry %d and continues at %d, but entry %d was requested", r.FirstSeq, r.NextSeq, request.FromSeq)
 	}
 	return r, nil
