@@ -20,6 +20,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -233,9 +234,15 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 // addTargets adds what a check requires to send requests of its own to the variants.
 func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, spec *donav1.StartRolloutRequest) error {
 	var errs [4]error
-	req.CanaryAddresses, errs[0] = c.variants.Addresses(tx, req.Service, req.CanaryVariant)
+	addresses := func(variant, other string) ([]string, error) {
+		if rehearsal.IsCheck(req.Query) {
+			return c.variants.ComparableAddresses(tx, req.Service, variant, other)
+		}
+		return c.variants.Addresses(tx, req.Service, variant)
+	}
+	req.CanaryAddresses, errs[0] = addresses(req.CanaryVariant, req.StableVariant)
 	req.Site, errs[1] = pages.Origin(tx, req.Service, spec.GetRehearsePaths()...)
-	req.StableAddresses, errs[2] = c.variants.Addresses(tx, req.Service, req.StableVariant)
+	req.StableAddresses, errs[2] = addresses(req.StableVariant, req.CanaryVariant)
 	req.Rehearsal, errs[3] = c.rehearsalInput(tx, req.Service, spec)
 	return cmp.Or(errs[:]...)
 }

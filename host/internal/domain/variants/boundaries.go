@@ -2,6 +2,7 @@ package variants
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/domain/coverage"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
@@ -46,6 +47,25 @@ func (m *Manager) addBoundaries(tx store.ReadTx, service string, r *statev1.Roll
 		}
 	}
 	return err
+}
+
+// ComparableAddresses is Addresses for a check that compares a variant with another. If boundaries apply,
+// it omits the regions that the other lacks, unless none would remain.
+func (m *Manager) ComparableAddresses(tx store.ReadTx, service, variant, other string) ([]string, error) {
+	covered, err := coverage.Load(tx, m.Service, service)
+	if err != nil {
+		return nil, err
+	}
+	if covered == nil || m.Fleet == nil {
+		return m.Addresses(tx, service, variant)
+	}
+	endpoints, endpointsErr := m.eligibleEndpoints(tx, service, variant)
+	regions, err := m.Fleet.EligibleRegions(tx, service, other)
+	elsewhere := func(e *statev1.EndpointState) bool { return !slices.Contains(regions, e.GetEndpoint().GetRegion()) }
+	if shared := slices.DeleteFunc(slices.Clone(endpoints), elsewhere); len(shared) > 0 {
+		endpoints = shared
+	}
+	return addressesOf(endpoints), cmp.Or(endpointsErr, err)
 }
 
 // OnlyIn returns the boundaries that have endpoints of a withdrawn variant, and of none that may serve.

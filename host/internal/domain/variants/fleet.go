@@ -24,13 +24,17 @@ func (m *Manager) Addresses(tx store.ReadTx, service, variant string) (addresses
 		return nil, nil
 	}
 	endpoints, err := m.eligibleEndpoints(tx, service, variant)
+	return addressesOf(endpoints), err
+}
+
+func addressesOf(endpoints []*statev1.EndpointState) (addresses []string) {
 	for _, e := range endpoints {
 		host, port, splitErr := net.SplitHostPort(e.GetEndpoint().GetAddress())
 		if splitErr == nil && len(addresses) < maxAddresses {
 			addresses = append(addresses, net.JoinHostPort(host, port)) // only IPv6 keeps its brackets
 		}
 	}
-	return addresses, err
+	return addresses
 }
 
 // eligibleEndpoints lists a variant's healthy endpoints in the regions that residency allows.

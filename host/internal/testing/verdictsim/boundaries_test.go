@@ -151,6 +151,18 @@ func TestUnequalPlacementCausesNoRollback(t *testing.T) {
 	}
 }
 
+func TestRehearsalComparesWithinARegion(t *testing.T) {
+	missingInEU := release{respond: func(x *exchange) {
+		if x.region == "eu" && x.path == "/cart" {
+			x.status = 404
+		}
+	}}
+	c := scenario{release: missingInEU, rehearse: true, before: time.Minute, layout: canaryInEU("ch")}
+	c.run(t, func(_ *testing.T, s *simulation) {
+		s.expect(time.Minute, donav1.RolloutStatus_STATE_PROGRESSING, "^step ")
+	})
+}
+
 // In an upgrade in place, no caller reaches both versions in one region.
 func TestUpgradeInPlaceCausesNoRollback(t *testing.T) {
 	for _, name := range []string{"distance", "eu is slow", "eu fails 8%"} {
