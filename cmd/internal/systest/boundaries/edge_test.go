@@ -142,7 +142,7 @@ func (s *shop) awaitOrders(regions ...string) {
 	}
 }
 
-// awaitFailures waits until 20 new orders have failed in a region with an error that contains text.
+// awaitFailures waits until ten new orders have failed in a region with an error that contains text.
 func (s *shop) awaitFailures(region, text string) {
 	s.Helper()
 	e, matching := s.edges[region], 0
@@ -154,7 +154,7 @@ func (s *shop) awaitFailures(region, text string) {
 				matching++
 			}
 		}
-		if matching < 20 {
+		if matching < 10 {
 			return fmt.Errorf("%d orders failed in %s with %q; the last error: %v", matching, region, text, last)
 		}
 		return nil

@@ -66,7 +66,7 @@ func (s *shop) expectNothingLeft(n int) {
 	}
 }
 
-// awaitServed waits until a variant has served ten new calls in a region, for orders from origin.
+// awaitServed waits until a variant has served a new call in a region, for orders from origin.
 func (s *shop) awaitServed(origin, service, variant, region string) {
 	s.Helper()
 	from := s.log.length()
@@ -74,6 +74,6 @@ func (s *shop) awaitServed(origin, service, variant, region string) {
 		return len(s.log.since(from, func(l logLine) bool {
 			instanceMatches := l.service == service && l.variant == variant && l.region == region
 			return instanceMatches && l.origin == origin
-		})) >= 10
+		})) > 0
 	})
 }

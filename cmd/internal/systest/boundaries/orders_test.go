@@ -11,7 +11,7 @@ func TestOrdersStayInsideTheirBoundary(t *testing.T) {
 	for _, region := range regions {
 		s.dona("region set", region)
 	}
-	s.awaitSnapshots()
+	s.awaitWatchers()
 	s.openForOrders()
 	s.awaitServed(euWest, "pay", "v1", usEast)
 	s.pauseOrders()

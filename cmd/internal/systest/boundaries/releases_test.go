@@ -49,11 +49,11 @@ func TestRollbackToAVersionThatLeftTheBoundary(t *testing.T) {
 
 	s.stage("the rollback waits")
 	s.dona("rollout rollback pay")
-	s.awaitSnapshots()
+	s.awaitWatchers()
 	s.awaitOrders(euWest, usEast)
 
 	s.stage("stable returns")
-	s.deploy("pay", "v1", euWest)
+	s.deploy("pay", "v1", euWest, euCentral)
 	s.UntilPrinted("ROLLED_BACK", "dona rollout status pay")
 	s.awaitServed(euWest, "pay", "v1", euWest)
 	s.expectNoFailures()
@@ -92,12 +92,12 @@ func TestPreview(t *testing.T) {
 	s.dona("rollout start front --stable v1 --canary v2 --steps 0:approve,100")
 	var token string
 	systest.Eventually(t, func() error {
-		out, err := s.cluster.Dona("rollout preview front --url http://shop.example.org --print token")
+		out, err := s.cluster.Dona("rollout preview front --print token --url", "http://"+s.edges[usEast].address)
 		token = strings.TrimSpace(string(out))
 		return err
 	})
 	systest.Eventually(t, func() error { return s.edges[usEast].order(0, token) })
-	s.awaitSnapshots()
+	s.awaitWatchers()
 
 	s.stage("the canary runs only outside")
 	for n := range 10 {
@@ -108,7 +108,7 @@ func TestPreview(t *testing.T) {
 
 	s.stage("the canary runs inside")
 	s.deploy("front", "v2", euCentral)
-	s.awaitSnapshots()
+	s.awaitWatchers()
 	from := s.log.length()
 	for n := range 10 {
 		systest.Must(t, s.edges[euWest].order(n, token))

@@ -84,7 +84,7 @@ func (s *shop) defineRegions() {
 	s.dona("region set eu-west --boundary eu --network 127.1.0.0/16")
 	s.dona("region set eu-central --boundary eu --network 127.2.0.0/16")
 	s.dona("region set us-east --network 127.3.0.0/16")
-	s.awaitSnapshots()
+	s.awaitWatchers()
 }
 
 func (s *shop) hosts() string { return s.cluster.Hosts[0].GRPC + "," + s.cluster.Hosts[1].GRPC }
@@ -109,39 +109,54 @@ func (s *shop) stage(name string) {
 	s.log.begin(name)
 }
 
-// awaitSnapshots waits until every connected caller routes by the current snapshots.
+// awaitSnapshots waits until every connected instance routes by the current snapshot.
 func (s *shop) awaitSnapshots() {
 	s.Helper()
-	systest.Eventually(s, func() error {
-		for _, host := range s.cluster.Hosts {
-			if host.PID() == 0 {
-				continue
-			}
-			if err := s.checkSnapshots(donav1.NewControlPlaneClient(host.Conn)); err != nil {
-				return err
+	s.awaitStatuses(func(status *donav1.StatusReply) error {
+		config := status.Config
+		for _, i := range s.instances {
+			if i.calls == config.Service && i.isBehind(config.Version) {
+				return fmt.Errorf("%s does not have version %d of %s", i.id, config.Version, config.Service)
 			}
 		}
 		return nil
 	})
 }
 
-func (s *shop) checkSnapshots(host donav1.ControlPlaneClient) error {
-	list, err := host.ListServices(s.Context(), &donav1.ListServicesRequest{})
-	for _, service := range list.GetServices() {
-		status, err := host.GetStatus(s.Context(), &donav1.GetStatusRequest{Service: service})
-		if err != nil {
-			return err
-		}
+// awaitWatchers is awaitSnapshots for proxies and xDS clients too, whose versions only the hosts know.
+func (s *shop) awaitWatchers() {
+	s.Helper()
+	s.awaitSnapshots()
+	s.awaitStatuses(func(status *donav1.StatusReply) error {
 		if w := status.Watchers; w.GetOnCurrentVersion() != w.GetConnected() {
-			return fmt.Errorf("the watchers of %s are behind: %v", service, w)
+			return fmt.Errorf("the watchers of %s are behind: %v", status.Config.Service, w)
 		}
-		for _, i := range s.instances {
-			if i.calls == service && i.isBehind(status.Config.Version) {
-				return fmt.Errorf("%s does not have version %d of %s", i.id, status.Config.Version, service)
+		return nil
+	})
+}
+
+// awaitStatuses waits until check accepts every service on every running host.
+func (s *shop) awaitStatuses(check func(*donav1.StatusReply) error) {
+	s.Helper()
+	for _, host := range s.cluster.Hosts {
+		if host.PID() == 0 {
+			continue
+		}
+		api := donav1.NewControlPlaneClient(host.Conn)
+		systest.Eventually(s, func() error {
+			list, err := api.ListServices(s.Context(), &donav1.ListServicesRequest{})
+			for _, service := range list.GetServices() {
+				status, err := api.GetStatus(s.Context(), &donav1.GetStatusRequest{Service: service})
+				if err == nil {
+					err = check(status)
+				}
+				if err != nil {
+					return err
+				}
 			}
-		}
+			return err
+		})
 	}
-	return err
 }
 
 // disconnect cuts a region's instances and its proxy off from the hosts. They still reach each other.

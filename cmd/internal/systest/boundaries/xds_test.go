@@ -44,7 +44,7 @@ func TestStockXDSClient(t *testing.T) {
 	s.serveGRPC("v2", usEast)
 	s.dona("rollout start web --stable v1 --canary v2 --steps 50,100 --step 1h")
 	s.UntilPrinted("RUNNING", "dona rollout status web --json")
-	s.awaitSnapshots()
+	s.awaitWatchers()
 	eu.expectNoErrors()
 	s.dona("rollout abort web")
 
