@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -100,6 +101,7 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		return err
 	}
 	caller := presence.Client{Origin: origin, Name: client, Service: cmp.Or(reporter(ctx).Service, req.CallerService)}
+	caller.SilentSince = func() time.Time { return admission.SilentSince(stream.Context()) }
 	depart := s.Presence.Join(caller, req.Service, req.LastVersion)
 	listener := listenerOf(ctx, req)
 	listed := &listedWatch{Sender: stream, join: func() func(bool) {

@@ -219,7 +219,6 @@ func withoutCookieKey(config *donav1.ConfigSnapshot) *donav1.ConfigSnapshot {
 		return true
 	})
 	out.CookieKey = nil
-	out.Boundaries = nil // dona region list shows them
 	out.Preview = nil    // the status has the rollout itself
 	out.RouteWatch = nil // and its warnings
 	return out

@@ -3,6 +3,7 @@ package render
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -239,6 +240,9 @@ func (s Style) Policy(reply *donav1.StatusReply) []string {
 	out := []string{line("residency", regions)}
 	if p.GetCrossBoundary() {
 		out = append(out, line("boundary", "exempt: callers inside a boundary may use endpoints outside it"))
+	} else if byRegion := reply.GetConfig().GetBoundaries().GetByRegion(); len(byRegion) > 0 {
+		names := slices.Compact(slices.Sorted(maps.Values(byRegion)))
+		out = append(out, line("boundary", "callers inside a boundary use only its endpoints: "+list(names, "")))
 	}
 	out = append(out, line("strategy", orDefault(p.GetStrategy(), "default")+config(p.GetStrategyConfig())))
 	if plan := reply.GetConfig().GetPlan(); plan != nil || reply.GetPlanNote() != "" {

@@ -53,6 +53,7 @@ type page struct {
 	Picture   picture
 	Unproven  uint64
 	Unbounded uint64     // of the unproven calls, those from outside the boundary
+	Counted   *Span      // the intervals whose calls are in the totals, if they reach beyond the period
 	Left      []findings // one for each status
 	Doubts    []findings
 	Overviews []overview
@@ -123,6 +124,14 @@ func (r *Report) page() *page {
 	add(&p.Unproven, r.Totals.Transition)
 	proven := r.Totals.Inside + r.Totals.Crossing + r.Totals.Exception
 	p.Unbounded = p.Unproven - min(p.Unproven, r.Totals.Bounded-proven)
+	period := Span{r.FromMS, r.ToMS}
+	counted := period
+	for _, f := range r.Flows {
+		counted.include(f.Span)
+	}
+	if counted != period {
+		p.Counted = &counted
+	}
 	flows := mergeFlows(r.Flows)
 	for _, s := range statuses {
 		own := slices.DeleteFunc(slices.Clone(flows), func(f Flow) bool { return f.status != s })

@@ -266,6 +266,7 @@ type countedConn struct {
 	once sync.Once
 
 	closedByPeer atomic.Bool
+	lastReadMS   atomic.Int64
 }
 
 func (c *countedConn) Close() error {

@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"google.golang.org/grpc/peer"
 )
 
-// Read notes when the peer closes the connection in order.
+// Read notes when the peer last sent something, and when it closes the connection in order.
 func (c *countedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.lastReadMS.Store(time.Now().UnixMilli())
+	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		c.closedByPeer.Store(true)
 	}
@@ -34,4 +38,20 @@ func EndedByClient(stream context.Context) bool {
 	conn.mu.Lock()
 	defer conn.mu.Unlock()
 	return conn.conn.closedByPeer.Load() || cancelled && !conn.closed
+}
+
+// SilentSince returns when a client was last heard, if its stream has ended because its connection
+// timed out or was reset. A timeout is noticed up to half a minute later. It is otherwise zero.
+func SilentSince(stream context.Context) time.Time {
+	p, found := peer.FromContext(stream)
+	if !found || !errors.Is(context.Cause(stream), context.Canceled) {
+		return time.Time{}
+	}
+	conn, found := p.AuthInfo.(*peerConn)
+	if !found || EndedByClient(stream) {
+		return time.Time{}
+	}
+	conn.mu.Lock()
+	defer conn.mu.Unlock()
+	return time.UnixMilli(conn.conn.lastReadMS.Load())
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
+	"github.com/dodona-project/dodona/host/refusal"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -214,5 +216,60 @@ func TestCallersThatReportNothing(t *testing.T) {
 no_reports orders eu-central 0s
 older_host - - 0s
 xds front eu-west 0s`)
+	})
+}
+
+func TestPartitionIsDatedFromTheLastContact(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeRegions()
+		first, _ := c.startHost("h1")
+		second, _ := c.startHost("h2")
+		cutAt := time.Now()
+		leave := map[string]func(bool){}
+		for _, name := range []string{"early", "prompt", "late"} {
+			caller := client(name, name, "")
+			caller.SilentSince = func() time.Time { return cutAt }
+			leave[name] = first.Join(caller, "pay", 0)
+			c.report(name)
+		}
+		time.Sleep(21 * time.Second)
+		second.Join(client("early", "early", ""), "pay", 0)
+		time.Sleep(10 * time.Second) // until the connections time out
+		for _, end := range leave {
+			end(false)
+		}
+		time.Sleep(time.Second)
+		second.Join(client("prompt", "prompt", ""), "pay", 0)
+		time.Sleep(50 * time.Second)
+		second.Join(client("late", "late", ""), "pay", 0)
+		time.Sleep(time.Second)
+		c.equal(c.gaps(audit.HostChain), `disconnected orders early 30s
+disconnected orders late 30s
+disconnected orders prompt 30s
+reconnected orders early 30s
+reconnected orders late 80s
+reconnected orders prompt 30s`)
+	})
+}
+
+func TestReportWaitsForItsSendersWatch(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.threeRegions()
+		tracker, _ := c.startHost("h2")
+		batches := map[string]*donav1.StatsBatch{}
+		for _, id := range []string{"sdk-watches", "sdk-never"} {
+			batches[id] = &donav1.StatsBatch{ReporterId: id, Sequence: 1, Calls: []*donav1.CallOutcome{call("east", c.version(), 40)}}
+			if _, _, err := c.reports.Take(c.t.Context(), service.Reporter{Service: "orders"}, batches[id]); !refusal.Is(err, refusal.Exhausted) {
+				c.t.Errorf("%s: %v", id, err)
+			}
+		}
+		tracker.Join(client("sdk-watches", "eu-west", ""), "pay", 0)
+		time.Sleep(time.Second)
+		c.send(batches["sdk-watches"])
+		time.Sleep(time.Minute)
+		c.send(batches["sdk-never"])
+		c.equal(c.flows(), `orders - unknown - us-east network unplaced 0/40
+orders eu-west declared eu us-east network crossing 0/40`)
 	})
 }

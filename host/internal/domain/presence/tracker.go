@@ -7,6 +7,7 @@
 package presence
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -58,6 +59,9 @@ type Client struct {
 	Kind    Kind
 	Name    string // empty = all clients that agree in the other fields count as one
 	Service string // its own; empty = unknown
+	// SilentSince is called when a watch ends. It returns when the client was last heard if its
+	// connection has failed, and otherwise zero. Optional.
+	SilentSince func() time.Time
 }
 
 // Hosts identifies the host processes that share the store.
@@ -87,6 +91,7 @@ type client struct {
 	watches map[string]int // by service
 	closed  bool           // it closed its latest watch itself
 	oldest  uint64         // the lowest version that it has resumed from since the last write; 0 = none
+	silent  time.Time      // since when a connection had been silent that has failed since the last write
 	sweeps  int            // since it connected
 	reports bool           // it is known to send reports
 
@@ -123,8 +128,13 @@ func (t *Tracker) Join(c Client, service string, version uint64) (leave func(clo
 	}
 	t.markChanged(name)
 	return func(closedByClient bool) {
+		var silent time.Time
+		if c.SilentSince != nil {
+			silent = c.SilentSince()
+		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		known.silent = cmp.Or(known.silent, silent)
 		known.watches[service]--
 		if known.watches[service] == 0 {
 			delete(known.watches, service)
@@ -183,6 +193,7 @@ type update struct {
 	services []string // empty if it has left
 	closed   bool
 	oldest   uint64
+	silent   time.Time
 }
 
 func (t *Tracker) takeChanged() (updates []update) {
@@ -190,8 +201,8 @@ func (t *Tracker) takeChanged() (updates []update) {
 	defer t.mu.Unlock()
 	for name := range t.changed {
 		c := t.clients[name]
-		updates = append(updates, update{c.Client, name, slices.Sorted(maps.Keys(c.watches)), c.closed, c.oldest})
-		c.oldest = 0
+		updates = append(updates, update{c.Client, name, slices.Sorted(maps.Keys(c.watches)), c.closed, c.oldest, c.silent})
+		c.oldest, c.silent = 0, time.Time{}
 	}
 	clear(t.changed)
 	return updates
@@ -214,9 +225,8 @@ func (t *Tracker) retry(batch []update) {
 	defer t.mu.Unlock()
 	for _, u := range batch {
 		t.changed[u.name] = true
-		if u.oldest != 0 {
-			t.clients[u.name].oldest = u.oldest
-		}
+		c := t.clients[u.name]
+		c.oldest, c.silent = cmp.Or(u.oldest, c.oldest), cmp.Or(u.silent, c.silent)
 	}
 }
 
@@ -286,8 +296,9 @@ func (w *writer) writeClient(u update) error {
 	if u.IP.IsValid() {
 		record.Address = u.IP.String()
 	}
-	if old.GetAudited() {
-		w.gap(residency.Reconnected, u.Service, u.Origin, old.MissingMs)
+	left := w.tx.Now()
+	if !u.silent.IsZero() {
+		left = left.Add(-time.Since(u.silent))
 	}
 	if missed := w.table.MissedRule(nil, u.oldest); old != nil && missed != 0 { // it was running before
 		w.gap(residency.Outdated, u.Service, u.Origin, missed)
@@ -295,7 +306,23 @@ func (w *writer) writeClient(u update) error {
 	if len(u.services) > 0 {
 		record.Sessions = append(record.Sessions, &statev1.PresenceSession{Process: w.process, Services: u.services})
 	}
-	return w.save(member, record, u.closed, w.tx.Now())
+	switch {
+	case old.GetAudited():
+		w.gap(residency.Reconnected, u.Service, u.Origin, old.MissingMs)
+	case old.GetMissingMs() != 0:
+		w.auditAbsence(u, time.UnixMilli(old.MissingMs))
+	case len(record.Sessions) > 0: // it may have returned before its old connection timed out
+		w.auditAbsence(u, left)
+	}
+	return w.save(member, record, u.closed, left)
+}
+
+// auditAbsence records an absence that has ended before a sweep noticed it, unless it was brief.
+func (w *writer) auditAbsence(u update, since time.Time) {
+	if w.tx.Now().Sub(since) >= moveTime {
+		w.gap(residency.Disconnected, u.Service, u.Origin, since.UnixMilli())
+		w.gap(residency.Reconnected, u.Service, u.Origin, since.UnixMilli())
+	}
 }
 
 func otherSessions(record *statev1.Presence, process string) []*statev1.PresenceSession {

@@ -115,6 +115,10 @@ func fenceKey(reporter string) string { return "fence/" + reporter } // of host/
 
 func (t *reportTx) count(r *report) error {
 	r.result = reportResult{}
+	if waits, err := t.awaitsWatch(r); err != nil || waits {
+		r.result.err = errAwaitsWatch
+		return err
+	}
 	fence, err := session.Fence(t.tx, r.by.Name(r.id), r.sequence, r.digest)
 	switch {
 	case refusal.Is(err, refusal.Aborted), refusal.Is(err, refusal.AlreadyExists), errors.Is(err, store.ErrDamaged):
