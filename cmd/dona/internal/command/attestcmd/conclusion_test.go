@@ -135,7 +135,10 @@ func TestRulesOfAnEarlierPeriod(t *testing.T) {
 	c.setRegion("eu-north", "eu")
 	c.day(28)
 	dir := c.fetch("--from", "2026-06-22", "--to", "2026-06-25")
-	r, _ := c.report(dir, 0, "--boundary", "eu")
+	r, page := c.report(dir, 0, "--boundary", "eu")
+	if n := strings.Count(page, "still in force at the end of the period"); n != 1 {
+		t.Errorf("%d exceptions are still in force, want only that of rates", n)
+	}
 	day := func(n int) int64 { return june.AddDate(0, 0, n-1).UnixMilli() }
 	regions := []attestindex.Region{
 		{Name: "eu-central", Boundary: "eu", Networks: []string{"10.2.0.0/16"}},
@@ -161,6 +164,16 @@ func TestCallerThatReturnsAfterThePeriodIsAGap(t *testing.T) {
 	for to, want := range map[string]residencyreport.Verdict{"2026-06-12": "contained", "2026-06-15": "unproven"} {
 		if r, _ := c.report(c.fetch("--to", to), 0); r.Verdict != want {
 			t.Errorf("until %s: %s", to, r.Conclusion)
+		}
+	}
+}
+
+func TestPageSaysWhenItsFiguresReachBeyondThePeriod(t *testing.T) {
+	c := newShop(t)
+	for from, want := range map[string]bool{"2026-06-09": false, "2026-06-09T23:59:30Z": true} {
+		_, page := c.report(c.fetch("--from", from), 0)
+		if got := strings.Contains(page, "they were reported from 9 Jun 2026 23:59:"); got != want {
+			t.Errorf("from %s: the note is there: %v", from, got)
 		}
 	}
 }
