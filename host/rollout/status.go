@@ -117,10 +117,14 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	if err := c.addAfterPromotion(tx, service, r, st); err != nil {
 		return nil, err
 	}
-	if check, waits := s.boundaryCheck(e); waits {
-		st.Analysis = append(st.Analysis, check.proto())
-	} else if check, short := s.capacityCheck(e); short && s.deferred == 0 && (check.Verdict != Pass || s.capacity.expired) {
-		st.Analysis = append(st.Analysis, check.proto())
+	boundaries, waits := s.boundaryCheck(e)
+	capacity, short := s.capacityCheck(e)
+	showsCapacity := capacity.Verdict != Pass || s.capacity.expired
+	switch {
+	case waits:
+		st.Analysis = append(st.Analysis, boundaries.proto())
+	case short && s.deferred == 0 && showsCapacity:
+		st.Analysis = append(st.Analysis, capacity.proto())
 	}
 	switch {
 	case evaluating:

@@ -128,6 +128,13 @@ func TestTrafficRules(t *testing.T) {
 			in.Traffic.StableOpen = OpenCalls{{Count: stable, WaitingMs: uint64(waited.Milliseconds())}}
 		}
 	}
+	alone := func(canary *statev1.Histogram, stableErrors uint64) func(*Input) {
+		return func(in *Input) {
+			in.serve(canary, calls(stableErrors, 1000))
+			in.Traffic.Alike, in.Fleet.OnlyCanary = &Traffic{}, []string{"eu"}
+			in.Traffic.Uncompared = &statev1.Window{Buckets: []*statev1.Bucket{{Calls: canary}}}
+		}
+	}
 	cases := map[string][]ruleCase{
 		"warm-up": {
 			{"cold", "warmup_seconds:60", warming(calls(900, 1000), calls(0, 1000)), Missing, "warming up: 20s left"},
@@ -162,6 +169,13 @@ func TestTrafficRules(t *testing.T) {
 			{"fails on both", pay, route("pay", 40, 40), Pass, ""},
 			{"never called", pay, (*Input).toLastStep, Missing, "pay: 0 of 20 required requests"},
 			{"a method", "", route("/shop.Pay/Charge", 40, 0), Breach, "/shop.Pay/Charge: 40 of 50"},
+		},
+		"uncompared calls": {
+			{"no boundary", "compare_stable:true", serving(calls(1000, 1000), calls(0, 1000)), notApplied, ""},
+			{"absolute limits only", "", alone(calls(100, 100), 0), notApplied, ""},
+			{"some fail", "compare_stable:true", alone(calls(30, 100), 0), notApplied, ""},
+			{"all fail", "compare_stable:true", alone(calls(100, 100), 0), Breach, "v1 has no endpoint in boundary eu"},
+			{"stable fails too", "compare_stable:true", alone(calls(100, 100), 900), Missing, "100 of 100 recent requests failed"},
 		},
 		"error limit": {
 			{"at the limit", "", serving(calls(50, 1000), nil), Pass, "within 5 %"},
