@@ -3,6 +3,7 @@
 package boundaries
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -156,3 +157,32 @@ func TestCallerMissesTheBoundary(t *testing.T) {
 
 // awaitDeliveryTime waits until a call by the earlier rules no longer counts as a transition.
 func (s *shop) awaitDeliveryTime() { time.Sleep((residency.DeliverySeconds + 2) * time.Second) }
+
+// A caller that declares no region cannot tell that its cache is from another boundary. It presents
+// the current version to the host, with the checksum of that boundary's snapshot.
+func TestCallerWithoutARegionRestartsInAnotherBoundary(t *testing.T) {
+	s, _ := newLedger(t)
+	original := s.newInstance("orders", "v1", usEast)
+	original.declares = ""
+	original.start()
+	s.awaitDeliveryTime()
+	s.awaitSnapshots()
+	original.stop()
+
+	moved := s.newInstance("orders", "v1", euWest)
+	moved.declares, moved.cacheDir, moved.uplink = "", original.cacheDir, &uplink{cut: true}
+	moved.launch()
+	left := s.placeOrders(moved)
+	cached := moved.client.Service("pay").Status().Version
+	s.expectText(s.dona("status pay"), fmt.Sprintf("pay version %d,", cached))
+
+	s.stage("connected")
+	moved.uplink.setCut(false)
+	moved.awaitHost()
+	if later := s.placeOrders(moved); later > 0 {
+		t.Errorf("%d calls left the EU after the caller had reached a host", later)
+	}
+	if a := s.awaitCount(); left == 0 || a.count(withResult(residency.Crossing)) != left {
+		t.Errorf("%d calls left the EU, and must be attested as crossings:\n%s", left, a.text)
+	}
+}

@@ -43,7 +43,7 @@ func TestStockXDSClient(t *testing.T) {
 	s.dona("policy set web --hold-new-variants")
 	s.serveGRPC("v2", usEast)
 	s.dona("rollout start web --stable v1 --canary v2 --steps 50,100 --step 1h")
-	s.UntilPrinted("RUNNING", "dona rollout status web --json")
+	s.UntilPrinted("PROGRESSING", "dona rollout status web")
 	s.awaitWatchers()
 	eu.expectNoErrors()
 	s.dona("rollout abort web")
