@@ -142,7 +142,12 @@ func (h *Host) wire() error {
 			return callers.ServingEndpoints(tx, plane, built.Config)
 		},
 	})
-	control.Reports.Observe = tracker.Observe
+	control.Reports.Observe = func(report callers.Report) {
+		tracker.Observe(report)
+		if report.Crossing != "" {
+			h.alarms.RaiseFor("crossing/"+report.Service, report.Crossing+"; see dona attest fetch --all", time.Hour)
+		}
+	}
 	h.metrics.MustRegister(tracker)
 
 	h.alarms.Poll("outage", tracker.Alarms)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -93,4 +95,34 @@ func TestOwnerLearnsWhyAnEndpointIsExcluded(t *testing.T) {
 	if !strings.Contains(string(text), "endpoint copied gets no traffic: it declares region eu-west, but its address 127.3.0.2:80 is in the networks of us-east") {
 		t.Errorf("log: %s %v", text, err)
 	}
+}
+
+func TestStreamsOutsideANewBoundaryAreClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := donatest.Canary(1) // the canary runs in eu
+		n := donatest.NewNetwork(t, s)
+		client := scriptedClient(t, n, dona.TransportConfig{}, "canary-0:80")
+		ended := make(chan error, 3)
+		for _, path := range []string{"hang", "events/data/hang", "upgrade"} {
+			go func() { ended <- fetchAll(t.Context(), client, "GET", path, nil) }()
+		}
+		time.Sleep(5 * time.Second)
+		s.Boundaries = &donav1.Boundaries{Caller: "europe", ByRegion: map[string]string{"eu": "europe", "us": "america"}}
+		n.Publish(s)
+		time.Sleep(time.Minute)
+		if len(ended) != 0 {
+			t.Fatalf("a call inside the boundary ended with %v", <-ended)
+		}
+		s.Boundaries = &donav1.Boundaries{Caller: "america", ByRegion: s.Boundaries.ByRegion}
+		n.Publish(s)
+		time.Sleep(time.Second)
+		if len(ended) != 2 {
+			t.Fatalf("%d calls ended, want the two streams", len(ended))
+		}
+		for range 2 {
+			if err := <-ended; !errors.Is(err, dona.ErrVariantWithdrawn) || !strings.Contains(err.Error(), "boundary") {
+				t.Errorf("stream ended with %v", err)
+			}
+		}
+	})
 }

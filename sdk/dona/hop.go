@@ -26,7 +26,8 @@ var (
 	ErrUpstreamTimeout = flight.ErrTimeout
 	// ErrUploadStalled, wrapped in a *RequestError, means that the request body stopped arriving.
 	ErrUploadStalled = flight.ErrUploadStalled
-	// ErrVariantWithdrawn ends a stream that was closed because of WithStreamGrace.
+	// ErrVariantWithdrawn ends a stream that was closed because of WithStreamGrace, or
+	// because its endpoint is no longer inside the caller's boundary.
 	ErrVariantWithdrawn = flight.ErrWithdrawn
 )
 

@@ -127,7 +127,9 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
 	a.call.Preview = a.purpose == purpose.Preview
 	a.call.NoUploadTimeout = h.noUploadTimeout
-	if h.timeout > 0 || h.service.calls.Grace > 0 {
+	a.call.Region = a.pick.Endpoint.Region
+	mayLeaveBoundary := a.call.Region != h.service.client.opts.callerRegion
+	if h.timeout > 0 || h.service.calls.Grace > 0 || mayLeaveBoundary {
 		a.call.Aborter = a
 		if _, ok := ctx.(proxyhooks.CancelNotifier); ok && h.inbound != nil {
 			a.ctx.Context, ctx = ctx, &a.ctx

@@ -4617,14 +4617,15 @@ func (x *FlagUse) GetTypeErrors() uint32 {
 }
 
 type OpenCalls struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
-	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`                          // 0 clears the previous report
-	Streaming     bool                   `protobuf:"varint,4,opt,name=streaming,proto3" json:"streaming,omitempty"`                  // established streams, as opposed to calls waiting for the endpoint
-	WaitingMs     uint64                 `protobuf:"varint,5,opt,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty"` // how long they have been waiting; 0 for streams
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Service         string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Variant         string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
+	Count           uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`                                            // 0 clears the previous report
+	Streaming       bool                   `protobuf:"varint,4,opt,name=streaming,proto3" json:"streaming,omitempty"`                                    // established streams, as opposed to calls waiting for the endpoint
+	WaitingMs       uint64                 `protobuf:"varint,5,opt,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty"`                   // how long they have been waiting; 0 for streams
+	OutsideBoundary bool                   `protobuf:"varint,6,opt,name=outside_boundary,json=outsideBoundary,proto3" json:"outside_boundary,omitempty"` // streams that the caller's boundary no longer allows, and that it cannot close
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *OpenCalls) Reset() {
@@ -4690,6 +4691,13 @@ func (x *OpenCalls) GetWaitingMs() uint64 {
 		return x.WaitingMs
 	}
 	return 0
+}
+
+func (x *OpenCalls) GetOutsideBoundary() bool {
+	if x != nil {
+		return x.OutsideBoundary
+	}
+	return false
 }
 
 type CallOutcome struct {
@@ -11278,14 +11286,15 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04flag\x18\x02 \x01(\tR\x04flag\x12\x1f\n" +
 	"\vtype_errors\x18\x03 \x01(\rR\n" +
-	"typeErrors\"\x92\x01\n" +
+	"typeErrors\"\xbd\x01\n" +
 	"\tOpenCalls\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1c\n" +
 	"\tstreaming\x18\x04 \x01(\bR\tstreaming\x12\x1d\n" +
 	"\n" +
-	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\"\x97\x04\n" +
+	"waiting_ms\x18\x05 \x01(\x04R\twaitingMs\x12)\n" +
+	"\x10outside_boundary\x18\x06 \x01(\bR\x0foutsideBoundary\"\x97\x04\n" +
 	"\vCallOutcome\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1f\n" +

@@ -24,6 +24,7 @@ type call struct {
 func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
 	c := &call{pick: *pick, route: r, ctx: ctx}
 	c.Endpoint, c.Variant = pick.Endpoint.ID, pick.Endpoint.Variant
+	c.Region = pick.Endpoint.Region
 	return c
 }
 

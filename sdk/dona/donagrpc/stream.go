@@ -19,8 +19,8 @@ import (
 
 // WithStreams returns a dial option that lets the SDK observe and close streams,
 // which a balancer alone cannot do. Without it, dona.WithStreamGrace does not apply,
-// streams have no latency, and only methods in the protobuf registry are recognised
-// as streaming.
+// streams stay open when a boundary excludes their endpoint, they have no latency,
+// and only methods in the protobuf registry are recognised as streaming.
 func WithStreams() grpc.DialOption { return grpc.WithChainStreamInterceptor(interceptStream) }
 
 type streamKey struct{}
@@ -71,7 +71,7 @@ func (s *stream) RecvMsg(m any) error {
 		c.Established()
 	}
 	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(s.ctx), dona.ErrVariantWithdrawn) {
-		return status.Error(codes.Unavailable, dona.ErrVariantWithdrawn.Error())
+		return status.Error(codes.Unavailable, context.Cause(s.ctx).Error())
 	}
 	return err
 }

@@ -172,6 +172,7 @@ func notProvable(chains []attestset.Chain, hasNonce bool) []string {
 	limits := []string{
 		"That every call was reported. Callers count their own calls, and under load they can drop successful ones without saying so. Every total is a minimum.",
 		"That no caller was cut off in the last minute before these records were fetched. Dodona takes that long to notice.",
+		"Where calls went that had not ended. A call is counted when it ends, so a long-running stream can belong to a later period.",
 		"That no caller ran out of contact with Dodona for the whole period. One that lost contact earlier, and never returned, appears in no gap here.",
 		"Where other traffic went. Databases, queues, logs, third parties and direct connections do not use Dodona, and are not covered.",
 		"Where Dodona's own requests went. Its health probes and its rehearsals of new versions are not counted, and boundaries do not restrict them. Its proxies' previews and probes are not counted either.",

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/service"
@@ -43,8 +44,11 @@ func TestEveryCallIsCountedOnce(t *testing.T) {
 		retired.Variant = "v0"
 		batch := &donav1.StatsBatch{ReporterId: "a", Sequence: 1, Abandoned: []*donav1.CallOutcome{call("west", v, 0)},
 			Calls: []*donav1.CallOutcome{call("west", v, 1000), failed, late, retired, call("named", v, 7), call("east", v, 8), call("gone", v, 9)}}
+		var crossings []string
+		c.reports.Observe = func(report callers.Report) { crossings = append(crossings, report.Crossing) }
 		c.send(batch)
 		c.send(batch)
+		c.equal(strings.Join(crossings, "\n"), "orders in boundary eu called pay in us-east without an exception")
 		for _, name := range []string{"us", "liar", "quiet", "typo", "stranger"} {
 			c.report(name, call("central", v, 0))
 		}
@@ -133,6 +137,38 @@ orders eu-west network eu us-east network exception 0/1000
 orders eu-west network eu us-east network transition 0/10011`)
 		c.equal(c.gaps("pay"), "outdated orders eu-west 30s")
 	})
+}
+
+func TestStreamsThatOutliveARule(t *testing.T) {
+	streams := &donav1.OpenCalls{Service: "pay", Variant: "v1", Count: 1, Streaming: true}
+	outside := &donav1.OpenCalls{Service: "pay", Variant: "v1", Count: 1, Streaming: true, OutsideBoundary: true}
+	none := &donav1.OpenCalls{Service: "pay"}
+	for name, test := range map[string]struct {
+		region        *string // an SDK up to 0.8.0 states none
+		before, after *donav1.OpenCalls
+		want          string
+	}{
+		"released SDK":              {nil, streams, streams, "outdated orders eu-west 60s"},
+		"released SDK, new streams": {nil, none, streams, ""},
+		"current SDK":               {new("eu-west"), streams, streams, ""},
+		"current SDK cannot close":  {new("eu-west"), streams, outside, "outdated orders eu-west 60s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(c *cluster) {
+				c.threeInstances()
+				c.withCaller()
+				send := func(sequence uint64, open *donav1.OpenCalls) {
+					c.send(&donav1.StatsBatch{ReporterId: "a", Sequence: sequence, CallerRegion: test.region, Open: []*donav1.OpenCalls{open}})
+				}
+				send(1, streams)
+				send(2, test.before)
+				c.threeRegions()
+				time.Sleep(time.Minute)
+				send(3, test.after)
+				c.equal(c.gaps("pay"), test.want)
+			})
+		})
+	}
 }
 
 func TestUncountedCallsAreGaps(t *testing.T) {

@@ -3,6 +3,7 @@ package callers
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -68,6 +69,9 @@ func Explain(tx store.ReadTx, plane Plane, status *donav1.StatusReply) (*donav1.
 	}
 	if d.Outage.GetUnroutable() > 0 && len(d.Causes)+len(status.Config.Endpoints) == 0 {
 		d.addCause("no instance is registered; start one")
+	}
+	if d.Outage.GetUnroutable() > 0 && len(d.Causes) == 0 {
+		d.explainBoundaries()
 	}
 	d.explainCallers(weightsVersion)
 	if d.Outage.GetUnroutable() > 0 && len(d.Causes) == 0 {
@@ -223,6 +227,17 @@ func (d diagnosis) alternative(variant string) string {
 		}
 	}
 	return ""
+}
+
+// explainBoundaries names the boundaries whose callers have no instance.
+func (d diagnosis) explainBoundaries() {
+	byRegion := d.status.Config.GetBoundaries().GetByRegion()
+	for _, boundary := range slices.Sorted(maps.Values(byRegion)) {
+		serves := func(e *donav1.Endpoint) bool { return byRegion[e.Region] == boundary && d.usable(e) }
+		if !slices.ContainsFunc(d.status.Config.Endpoints, serves) {
+			d.addCause("boundary %s has no available instance, so calls from inside it fail; start one there", boundary)
+		}
+	}
 }
 
 // explainCallers names the callers whose experience is missing from the statistics.

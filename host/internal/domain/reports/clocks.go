@@ -41,6 +41,8 @@ type clock struct {
 	first    time.Time // when it was first heard
 	seen     time.Time
 	run      lagRun
+
+	streaming map[string]int64 // by service, since when it has had streams open without a break
 }
 
 // lagRun describes the latest consecutive batches whose lag contradicts the offset.

@@ -3,6 +3,7 @@ package reports
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -109,6 +110,9 @@ func (t *reportTx) countFlows(r *report) error {
 		if err != nil {
 			return err
 		}
+		if err := t.countOldStreams(r, s, items, caller); err != nil {
+			return err
+		}
 		rejected += uncounted + items.invalidCalls
 		for _, item := range items.flows() {
 			name = cmp.Or(name, item.caller)
@@ -175,9 +179,13 @@ func (t *reportTx) countServiceFlows(r *report, s *reportedService, items *servi
 				call.UnixMS = min(now, item.second*1000+clockOffset)
 			}
 			name := cmp.Or(r.by.Service, item.caller)
+			result := t.regions.Classify(s.Rule, call)
+			if result == residency.Crossing {
+				r.result.crossing(items.service, name, caller, endpoint)
+			}
 			counts.Flow(residency.Flow{Count: item.count, Failed: item.failed, Route: residency.Route{
 				Caller: name, CallerRegion: caller.Region, CallerSource: caller.Source, Boundary: caller.Boundary,
-				EndpointRegion: endpoint.Region, EndpointSource: endpoint.Source, Result: t.regions.Classify(s.Rule, call),
+				EndpointRegion: endpoint.Region, EndpointSource: endpoint.Source, Result: result,
 			}})
 			if missed := t.regions.MissedRule(s.Rule, item.version); missed != 0 && call.UnixMS > missed {
 				counts.ResidencyGap(residency.Gap{Reason: residency.Outdated, Caller: name, CallerRegion: caller.Region, Count: 1, LongestMS: uint64(call.UnixMS - missed)})
@@ -187,6 +195,15 @@ func (t *reportTx) countServiceFlows(r *report, s *reportedService, items *servi
 		return nil
 	})
 	return uncounted, err
+}
+
+// crossing notes a call that left its boundary, for the alarm.
+func (r *reportResult) crossing(service, name string, caller, endpoint regions.Place) {
+	for i := range r.seen {
+		if r.seen[i].Service == service {
+			r.seen[i].Crossing = fmt.Sprintf("%s in boundary %s called %s in %s without an exception", cmp.Or(name, "a caller"), caller.Boundary, service, endpoint.Region)
+		}
+	}
 }
 
 // addCounts lets add count in a chain, unless that is corrupt. In a full store, counts for which

@@ -144,6 +144,7 @@ func (r *Ingester) Take(ctx context.Context, by Reporter, b *donav1.StatsBatch) 
 	one := &report{by: by, id: b.ReporterId, sequence: b.Sequence, digest: digest, items: splitBatch(r.inHostTime(by, b, wall), wall),
 		size: reportOverhead, delayed: b.Delayed, durability: store.Soft, done: make(chan struct{})}
 	one.origin, one.dropped = originFrom(ctx), b.Dropped
+	one.knowsBoundaries = b.CallerRegion != nil
 	hasFlows := r.hasRegions.Load() && len(b.Calls)+len(b.Abandoned) > 0
 	if hasFlows || len(b.Audits)+len(b.Exposures) > 0 {
 		one.durability = store.Hard
@@ -212,7 +213,9 @@ type report struct {
 	mayDelay   bool // the host has enough callers to delay their reports
 	durability store.Durability
 	origin     *presence.Origin // nil = not known yet
-	dropped    uint64           // items that its sender has dropped
+
+	knowsBoundaries bool   // its sender is newer than 0.8.0
+	dropped         uint64 // items that its sender has dropped
 
 	result reportResult
 	done   chan struct{} // closed when result is final

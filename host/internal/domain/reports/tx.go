@@ -213,6 +213,7 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			return err
 		}
 	}
+	t.clocks.noteStreams(r.by.Name(r.id), items, t.tx.Now().UnixMilli())
 	if t.rollouts != nil && len(items.open) > 0 && counted {
 		if err := t.rollouts.ReportOpen(t.tx, items.service, r.by.Name(r.id), items.open); errors.Is(err, store.ErrDamaged) {
 			r.result.dropped += uint32(len(items.open))

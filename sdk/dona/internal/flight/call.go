@@ -41,7 +41,17 @@ var (
 	ErrTimeout       = errors.New("upstream timeout")
 	ErrUploadStalled = errors.New("request body stalled")
 	ErrWithdrawn     = errors.New("stream closed because its variant was withdrawn")
+	// ErrOutsideBoundary is an ErrWithdrawn, because callers react to both by reconnecting.
+	ErrOutsideBoundary error = outsideBoundary{}
 )
+
+type outsideBoundary struct{}
+
+func (outsideBoundary) Error() string {
+	return "stream closed because its endpoint is outside the caller's boundary"
+}
+
+func (outsideBoundary) Unwrap() error { return ErrWithdrawn }
 
 // Status is the endpoint's response status. The zero value means no response.
 type Status struct {
@@ -66,6 +76,7 @@ type Aborter interface{ Abort(cause error) }
 // Its methods are safe for concurrent use.
 type Call struct {
 	Endpoint, Variant string
+	Region            string        // of the endpoint
 	Route             string        // from Routes
 	Timeout           time.Duration // longest wait without progress; 0 = none
 	Aborter           Aborter       // nil = cannot be interrupted

@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -58,6 +59,8 @@ type Set struct {
 	draining  map[string]bool
 	withdrawn func(variant string) bool
 	previewed string // the canary of the running rollout
+
+	boundaries atomic.Pointer[donav1.Boundaries]
 }
 
 // Begin starts tracking a call, which is waiting for its endpoint.
@@ -107,6 +110,15 @@ func (s *Set) Update(draining map[string]bool, withdrawn func(variant string) bo
 	}
 }
 
+// SetBoundaries applies the boundaries of a new snapshot. Streams that leave the caller's boundary
+// are closed without a grace period, as when an exception ends.
+func (s *Set) SetBoundaries(boundaries *donav1.Boundaries) { s.boundaries.Store(boundaries) }
+
+func (s *Set) leavesBoundary(c *Call) bool {
+	boundaries := s.boundaries.Load()
+	return boundaries.GetCaller() != "" && boundaries.ByRegion[c.Region] != boundaries.Caller
+}
+
 // Draining reports whether an endpoint is draining in the current snapshot.
 func (s *Set) Draining(endpoint string) bool {
 	s.mu.Lock()
@@ -117,6 +129,7 @@ func (s *Set) Draining(endpoint string) bool {
 type openKey struct {
 	variant   string
 	streaming bool
+	outside   bool
 	waitingMs uint64
 }
 
@@ -135,7 +148,7 @@ func (s *Set) sweep() {
 		switch {
 		case c.Preview, c.ended, c.aborted != nil, t-c.began < openAfter:
 		case c.established, c.StreamMethod, c.progressing(t):
-			counts[openKey{variant: c.Variant, streaming: true}]++
+			counts[openKey{variant: c.Variant, streaming: true, outside: s.leavesBoundary(c)}]++
 		case c.waiting() && t-c.changed >= openAfter:
 			counts[openKey{variant: c.Variant, waitingMs: roundAge(t - c.changed)}]++
 		}
@@ -143,7 +156,9 @@ func (s *Set) sweep() {
 	}
 	var open []*donav1.OpenCalls
 	for k, n := range counts {
-		open = append(open, &donav1.OpenCalls{Service: s.Service, Variant: k.variant, Count: n, Streaming: k.streaming, WaitingMs: k.waitingMs})
+		open = append(open, &donav1.OpenCalls{
+			Service: s.Service, Variant: k.variant, Count: n, Streaming: k.streaming, WaitingMs: k.waitingMs, OutsideBoundary: k.outside,
+		})
 	}
 	if len(open) > 0 || s.published {
 		s.Publish(s.Service, open)
@@ -156,6 +171,9 @@ func (s *Set) sweep() {
 
 // overdue returns the reason to abort a call, or nil.
 func (s *Set) overdue(c *Call, t time.Duration) error {
+	if s.leavesBoundary(c) && (c.StreamMethod || c.stream(t)) {
+		return ErrOutsideBoundary
+	}
 	exempt := s.Grace <= 0 || c.Preview && c.Variant == s.previewed
 	switch {
 	case exempt || s.withdrawn == nil || !s.withdrawn(c.Variant):
