@@ -21,7 +21,7 @@ const (
 	monitorBatch    = 256 // services per read
 
 	// A silent endpoint is dropped this long after its last successful call: silentTTL
-	// while the service has other endpoints to serve with, otherwise neededSilentTTL.
+	// while the service has other endpoints for its callers, otherwise neededSilentTTL.
 	silentTTL       = time.Minute
 	neededSilentTTL = 24 * time.Hour
 	// reportGrace is how long callers have to report after the host or its store returns.
@@ -46,6 +46,7 @@ type monitored struct {
 	state    *statev1.LastResortState
 	snapshot *Snapshot // nil while every variant with weight has an eligible endpoint, and the plan excludes none
 	retained time.Time // see ServiceHead.last_endpoint_ms
+	unserved []string  // regions of the boundaries that have only silent endpoints
 }
 
 func (m *monitored) degraded() string {
@@ -145,6 +146,12 @@ func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 	}
 	healthy = healthy && !planweight.MayExclude(plan.Plan)
 	next := &monitored{state: state, retained: time.UnixMilli(head.LastEndpointMs)}
+	if len(state.Silent) > 0 {
+		var err error
+		if next.unserved, err = unservedRegions(tx, &head); err != nil {
+			return err
+		}
+	}
 	if !healthy && int(head.Endpoints)+len(state.Silent) > 0 {
 		var previous *Snapshot
 		if old := m.services[name]; old != nil {
@@ -157,6 +164,19 @@ func (m *LastResortMonitor) readService(tx store.ReadTx, name string) error {
 	}
 	m.services[name] = next
 	return nil
+}
+
+// unservedRegions returns the regions of the boundaries in which a service has no live endpoint.
+func unservedRegions(tx store.ReadTx, head *statev1.ServiceHead) (unserved []string, err error) {
+	table, err := loadRegions(tx)
+	for _, boundary := range table.Boundaries() {
+		members := table.Members(boundary)
+		serves := func(c *statev1.Cell) bool { return c.Live > 0 && slices.Contains(members, c.Region) }
+		if !slices.ContainsFunc(head.Cells, serves) {
+			unserved = append(unserved, members...)
+		}
+	}
+	return unserved, err
 }
 
 // splitServes reports whether every variant with weight has an eligible endpoint or,
@@ -204,11 +224,11 @@ func (m *LastResortMonitor) review(ctx context.Context) {
 // prune drops a service's revoked and expired silent endpoints. While any remain, it keeps
 // the service from being collected and their variants open for reports.
 func (m *LastResortMonitor) prune(ctx context.Context, name string, s *monitored) error {
-	ttl := silentTTL
-	if s.degraded() != "" {
-		ttl = neededSilentTTL
-	}
 	obsolete := func(e *statev1.SilentEndpoint) bool {
+		ttl := silentTTL
+		if s.degraded() != "" || slices.Contains(s.unserved, e.Endpoint.GetRegion()) {
+			ttl = neededSilentTTL
+		}
 		return m.revoked(name, e.Identity, time.UnixMilli(e.RegisteredMs)) ||
 			m.last.Sub(time.UnixMilli(e.ServedMs)) > ttl && m.last.Sub(m.since) >= reportGrace
 	}

@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/residency"
@@ -72,6 +74,26 @@ func TestPlacementOfCallers(t *testing.T) {
 			if got := c.watch(tc.region, tc.address, nil).reaches(); got != tc.want {
 				c.t.Errorf("a caller in %q at %s reaches %s", tc.region, tc.address, got)
 			}
+		}
+	})
+}
+
+func TestBoundaryKeepsItsOnlySilentEndpoint(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.threeInstances()
+		c.threeRegions()
+		monitor := service.NewLastResortMonitor(c.plane, func(string, string, time.Time) bool { return false })
+		go func() { _ = monitor.Run(c.t.Context()) }()
+		eu := c.watch("eu-west", "", nil)
+		c.end("central", session.Goodbye)
+		c.end("west", session.Expired)
+		time.Sleep(10 * time.Minute)
+		c.equal(eu.reaches(), "west")
+
+		c.register("central", "v1", "eu-central", "10.2.0.1:80")
+		time.Sleep(5 * time.Second)
+		if silent := c.build().Config.GetLastResort().GetEndpoints(); len(silent) != 0 {
+			c.t.Errorf("still silent: %v", silent)
 		}
 	})
 }

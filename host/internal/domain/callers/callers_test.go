@@ -170,6 +170,7 @@ func TestCauses(t *testing.T) {
 		{unroutable, released{{Endpoint: endpoint}}, v2 + `residency{allowed_regions:"eu"}`, "residency policy"},
 		{unreachable, nil, `last_resort{endpoints{endpoint{variant:"v2"} cause:CAUSE_SILENT}}`, "lost contact"},
 		{unroutable, nil, v2, "limits on open files"},
+		{unroutable, nil, v2 + `boundaries{by_region{key:"eu-west" value:"eu"}}`, "boundary eu has no available instance"},
 		{unreachable, nil, v2, "callers cannot connect to v2"},
 		{Report{Service: "web", Abandoned: []*donav1.CallOutcome{{Variant: "v2", LatencyUs: 5e6, Count: 9}}}, nil, v2, "last error: no response"},
 		{calls(0, 5), nil, v1 + v2, "v2 fails requests (last error: 500); check its logs and dependencies; to return to v1"},

@@ -13,7 +13,8 @@ import (
 // allowed them. A current SDK says so. One up to 0.8.0 does not say where its streams go, so all
 // that have been open since before the latest rule are in doubt.
 func (t *reportTx) countOldStreams(r *report, s *reportedService, items *serviceItems, caller regions.Place) error {
-	if s == nil || len(items.open) == 0 || caller.Boundary == "" || s.Rule.GetPolicy().GetCrossBoundary() {
+	restricted := s != nil && caller.Boundary != "" && !s.Rule.GetPolicy().GetCrossBoundary()
+	if !restricted || len(items.open) == 0 {
 		return nil
 	}
 	ruleMS := max(t.regions.ChangedMS(), s.Rule.GetRuleMs())

@@ -223,7 +223,7 @@ func TestPageOfATroubledMonth(t *testing.T) {
 	if r.Conclusion != want {
 		t.Errorf("%s\nwant %s", r.Conclusion, want)
 	}
-	for _, text := range []string{want, "include 52 from callers", ">18 crossed<", "Left without an exception: 18 calls", "Exceptions in force", "Caller in no known region: 52 calls", "7 minutes", "was granted an exception", "Every total is a minimum", "All recorded calls: 3,920"} {
+	for _, text := range []string{want, "52 came from callers", ">18 crossed<", "Left without an exception: 18 calls", "Exceptions in force", "Caller in no known region: 52 calls", "7 minutes", "was granted an exception", "Every total is a minimum", "All recorded calls: 3,920"} {
 		var found bool
 		_, page, found = strings.Cut(page, text)
 		if !found {
