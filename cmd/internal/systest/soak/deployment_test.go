@@ -81,6 +81,7 @@ type deployment struct {
 	keys       map[string]string           // contents of the hosts' key files, by path
 	poolConfig string
 	site       *site              // nil without automatic rollouts
+	boundary   *boundary          // nil unless the scenario has one
 	replica    *systest.Redis     // only of replicatedStore
 	sentinels  *redistest.Group   // only of sentinelStore
 	network    *redistest.Network // of sentinels, if a fault partitions them
@@ -99,12 +100,15 @@ func deploy(t *testing.T, programs string, s scenario) *deployment {
 	d.startCluster(systest.New(t, programs))
 	d.addLink("operator", d.Operator)
 	d.keys = d.readKeys()
+	if s.hasBoundary() && hasRegions {
+		d.boundary = newBoundary(d)
+	}
 	d.startUpstreams()
 	for _, i := range instances(s.replicas) {
 		d.startInstance(i)
 	}
 	systest.Eventually(t, d.endpointsListed)
-	for _, command := range configuration(nil) {
+	for _, command := range d.configuration(nil) {
 		d.configureOnceStarted(command)
 	}
 	d.MustDona("rollout start web --stable v1 --canary old --steps 50,100 --step 10m")
@@ -247,10 +251,10 @@ func (d *deployment) startClients() {
 		d.addresses[name] = d.Address()
 	}
 	d.start("proxy", d.addLink("proxy", d.Link()).Env(), d.Program("dona"), "proxy", "--identity", d.enroll("proxy", "svc/edge"),
-		"--listen", d.addresses["proxy"], "--cache-dir", d.Path("proxy.cache"), "--upstream-timeout", upstreamTimeout.String())
+		"--listen", d.addresses["proxy"], "--cache-dir", d.Path("proxy.cache"), "--upstream-timeout", upstreamTimeout.String(), "--region", d.localRegion())
 
 	link, dir := d.startAgent("sdk", "svc/client")
-	d.start("sdk", link.Env(), d.self(), "sdk", d.addresses["sdk"], dir, d.Path("sdk.cache"), d.Path(sdkClock))
+	d.start("sdk", link.Env(), d.self(), "sdk", d.addresses["sdk"], dir, d.Path("sdk.cache"), d.Path(sdkClock), d.localRegion())
 
 	const files = "{cert: %[1]s/cert.pem, key: %[1]s/key.pem, ca: %[1]s/bundle.pem}"
 	link, dir = d.startAgent("gateway", "prod/worker/gateway")

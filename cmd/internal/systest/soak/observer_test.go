@@ -105,7 +105,7 @@ func (d *deployment) probes() []func(context.Context) {
 			for last := false; !last; {
 				last = backoff.Sleep(ctx, probeInterval) != nil // one probe follows the last request
 				start := d.history.now()
-				_, body, err := fetch(d.addresses[i.name], i.service, "/", probeTimeout)
+				_, body, err := fetch(d.addresses[i.name], i.service, "/?"+observer, probeTimeout)
 				d.history.probed(i.name, probe{span: span{start: start}, ok: body == i.name, hung: timedOut(err)})
 			}
 		})

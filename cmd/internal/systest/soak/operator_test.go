@@ -16,11 +16,14 @@ import (
 )
 
 // configuration returns the commands that configure a deployment, with additional weights by service.
-func configuration(weights map[string]string) []string {
-	commands := []string{"pool config publish pool.yaml"}
+func (d *deployment) configuration(weights map[string]string) []string {
+	commands, residency := []string{"pool config publish pool.yaml"}, " --region eu --rule-id eu-only"
+	if d.boundary != nil { // it alone keeps the callers in eu
+		commands, residency = slices.Concat(regionCommands, commands), ""
+	}
 	for _, service := range services {
 		commands = append(commands,
-			"policy set "+service+` --region eu --rule-id eu-only --probe http --probe-config {"path":"/remote"}`,
+			"policy set "+service+residency+` --probe http --probe-config {"path":"/remote"}`,
 			"rollout weights "+service+" v1=100 "+weights[service],
 			"ingress set "+service+" "+service+".test")
 	}
@@ -148,7 +151,7 @@ func (d *deployment) restoreConfiguration(restoreSite func() error) error {
 			d.history.event("operator: %v", err)
 		}
 	}
-	for _, command := range configuration(map[string]string{"shop": "bad=0", "web": "old=0"}) {
+	for _, command := range d.configuration(map[string]string{"shop": "bad=0", "web": "old=0"}) {
 		if _, err := d.Dona(command); err != nil {
 			return fmt.Errorf("%s: %w", command, err)
 		}

@@ -32,14 +32,19 @@ var programs = map[string]func(args []string) error{"app": serveApp, "sdk": serv
 
 // serveApp responds with its name. The bad variant fails every request but passes
 // its health checks. A file named NAME.CHECK makes the path /CHECK fail or hang, and
-// NAME.broken makes the variant bad.
+// NAME.broken makes the variant bad. In a scenario with a boundary, it logs the callers' requests.
 func serveApp(args []string) error {
 	name, variant, address, dir := args[0], args[1], args[2], args[3]
 	return http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/" {
+			status := http.StatusOK
 			if _, err := os.Stat(filepath.Join(dir, name+".broken")); err == nil || variant == "bad" {
-				w.WriteHeader(http.StatusInternalServerError)
+				status = http.StatusInternalServerError
 			}
+			if r.URL.RawQuery != observer {
+				logAccess(dir, access{name, status})
+			}
+			w.WriteHeader(status)
 		} else if mode, err := os.ReadFile(filepath.Join(dir, name+"."+filepath.Base(r.URL.Path))); err == nil {
 			if string(mode) == "hang" {
 				<-r.Context().Done()
@@ -60,7 +65,7 @@ func serveSDKClient(args []string) error {
 		return err
 	}
 	client, err := dona.Dial(context.Background(), os.Getenv("DONA_HOST"), dona.WithIdentity(source),
-		dona.WithCacheDir(cacheDir), dona.WithLogger(slog.New(slog.NewTextHandler(stderr, nil))))
+		dona.WithCaller("", args[4]), dona.WithCacheDir(cacheDir), dona.WithLogger(slog.New(slog.NewTextHandler(stderr, nil))))
 	if err != nil {
 		return err
 	}

@@ -290,7 +290,7 @@ func (s *site) startInstances(variant string, n int) {
 	for range n {
 		name := fmt.Sprintf("%s-%d", variant, s.history.now().Microseconds())
 		all = append(all, s.Start(name, s.link.Env(), s.Program("dona"), "run", siteService, "--identity", s.identity,
-			"--variant", variant, "--health", "/local", "--", s.self(), "app", variant, variant, "127.0.0.1:{port}", s.Path()))
+			"--variant", variant, "--region", s.localRegion(), "--health", "/local", "--", s.self(), "app", variant, variant, "127.0.0.1:{port}", s.Path()))
 	}
 	defer s.lock()()
 	s.running[variant] = all

@@ -36,6 +36,9 @@ var (
 // deployment then has no site.
 var hasAutomaticRollouts bool
 
+// hasRegions is likewise false for programs without boundaries.
+var hasRegions bool
+
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && programs[os.Args[1]] != nil {
 		fmt.Fprintln(os.Stderr, programs[os.Args[1]](os.Args[2:]))
@@ -44,8 +47,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// coveringSeeds have every action and operation between them, and sites with and without bake.
-var coveringSeeds = []uint64{70, 921, 1943, 2015, 3078, 3086, 3557, 3884, 4676, 5899, 10087, 52696}
+// coveringSeeds have every action and operation between them, sites with and without bake, and a boundary.
+var coveringSeeds = []uint64{70, 921, 1943, 2015, 3078, 3086, 3557, 3884, 4676, 5899, 10087, 52696, 100571}
 
 func selectedSeeds() (seeds []uint64, err error) {
 	if *firstSeed == "cover" {
@@ -75,6 +78,9 @@ func TestCoveringSeeds(t *testing.T) {
 	if len(missing) > 0 {
 		t.Errorf("no covering seed has %q; find one with -scenarios", missing)
 	}
+	if !slices.ContainsFunc(coveringSeeds, func(seed uint64) bool { return newScenario(seed).hasBoundary() }) {
+		t.Error("no covering seed has a boundary")
+	}
 	for _, bakes := range []bool{false, true} {
 		releases := func(seed uint64) bool {
 			s := newScenario(seed)
@@ -100,8 +106,9 @@ func TestSoak(t *testing.T) {
 	}
 	dir := systest.Programs(t)
 	hasAutomaticRollouts = exec.Command(filepath.Join(dir, "dona"), "run", "--variant", "v1", "--help").Run() == nil
-	if !hasAutomaticRollouts && os.Getenv("SYSTEST_BIN") == "" {
-		t.Fatal("dona run --help failed; only the programs of an older commit may lack it")
+	hasRegions = exec.Command(filepath.Join(dir, "dona"), "region", "set", "--boundary", "b", "--help").Run() == nil
+	if (!hasAutomaticRollouts || !hasRegions) && os.Getenv("SYSTEST_BIN") == "" {
+		t.Fatal("dona run --help or dona region set --help failed; only the programs of an older commit may lack them")
 	}
 	// The relays of all seeds run in this process. With one thread per CPU, it would
 	// get too small a share of a busy machine and delay every store call.
@@ -159,6 +166,7 @@ func run(t *testing.T, dir string, s scenario) {
 	stopSupervisors()
 	stopTraffic()
 	stopProbes()
+	d.boundary.check()
 	d.report()
 }
 
