@@ -147,15 +147,16 @@ func (s *shop) awaitFailures(region, text string) {
 	s.Helper()
 	e, matching := s.edges[region], 0
 	e.takeFailures()
-	var last error
+	last := "none"
 	systest.Eventually(s, func() error {
-		for _, last = range e.takeFailures() {
-			if strings.Contains(last.Error(), text) {
+		for _, err := range e.takeFailures() {
+			last = err.Error()
+			if strings.Contains(last, text) {
 				matching++
 			}
 		}
 		if matching < 10 {
-			return fmt.Errorf("%d orders failed in %s with %q; the last error: %v", matching, region, text, last)
+			return fmt.Errorf("%d orders failed in %s with %q; the last error: %s", matching, region, text, last)
 		}
 		return nil
 	})
