@@ -31,7 +31,7 @@ type Sitemap struct {
 	Pages, Sitemaps []string
 	Truncated       bool
 
-	host string // of the first entry
+	host string // of the first absolute entry, without www
 }
 
 // ParseSitemap reads a sitemap, a sitemap index, an RSS or Atom feed, or a list with one URL in each
@@ -141,15 +141,14 @@ func (s *Sitemap) add(list *[]string, location string) {
 	if u == nil || len(location) > safepath.MaxURLLen {
 		return
 	}
-	entry := u.RequestURI()
-	if u.Host == unknownSite.Host { // the caller resolves it
-		entry, _, _ = strings.Cut(location, "#")
-	}
-	if len(*list) == 0 {
-		s.host = u.Host
-	}
-	if u.Host == s.host {
+	host := strings.TrimPrefix(strings.ToLower(u.Host), "www.")
+	switch {
+	case u.Host == unknownSite.Host: // the caller resolves it
+		entry, _, _ := strings.Cut(location, "#")
 		*list = append(*list, entry)
+	case s.host == "", host == s.host:
+		s.host = host
+		*list = append(*list, u.RequestURI())
 	}
 	s.Truncated = len(*list) >= MaxKnown
 }
