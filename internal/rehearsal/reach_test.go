@@ -123,6 +123,18 @@ func TestDownloadsGetOnlyHEADUnlessThatFails(t *testing.T) {
 			expect(t, reply, breach, "links to /backup/site.zip, which returns 404", "asset:GET /docs/l")
 		})
 	}
+	inBothModes(t, "slow HEAD", func(t *testing.T, newTrial func(stable, canary site) *trial) {
+		slow := func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodHead {
+				<-r.Context().Done()
+				return
+			}
+			works(w, r)
+		}
+		stable, canary := version(works), version(works)
+		stable[files[0]], canary[files[0]], canary[files[1]] = slow, slow, status(404)
+		expect(t, newTrial(stable, canary).run(t), breach, "links to /share/k3/contract.pdf, which returns 404", "asset:GET /docs/l")
+	})
 	inBothModes(t, "error page", func(t *testing.T, newTrial func(stable, canary site) *trial) {
 		expect(t, newTrial(version(works), version(document("Sorry"))).run(t), breach, "which returns HTML", "asset:GET /docs/l")
 		expect(t, newTrial(version(works), version(respond("text/html", "%PDF"))).run(t), pass, "requests; compared")

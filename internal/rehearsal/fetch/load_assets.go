@@ -149,7 +149,8 @@ func (v *Variant) loadOtherFiles(ctx context.Context, w *View, selects func(mark
 			seen[f.URL.RequestURI()] = true
 		}
 	}
-	requested, latency := 0, w.Loaded.Latency
+	requested := 0
+	var spent time.Duration
 	for _, r := range w.References {
 		if !selects(r) || seen[r.Target] {
 			continue
@@ -159,15 +160,20 @@ func (v *Variant) loadOtherFiles(ctx context.Context, w *View, selects func(mark
 		if a.URL == nil {
 			continue
 		}
-		if requested >= limit || w.Loaded.Latency-latency >= assetTime {
+		if requested >= limit || spent >= assetTime {
 			w.Loaded.Incomplete = true
 			return
 		}
-		before := v.Requests
+		before, latency := v.Requests, w.Loaded.Latency
 		result := v.testAsset(ctx, w, a)
 		if v.Requests > before {
 			requested++
 		}
+		took := w.Loaded.Latency - latency
+		if r.Kind == markup.Download { // one that hangs must not hide the rest
+			took = min(took, assetTime/2)
+		}
+		spent += took
 		if result != nil && result.Redirect == nil && !result.Throttled() {
 			w.Loaded.Files = append(w.Loaded.Files, result.fileOf(w.URL, a))
 		}
