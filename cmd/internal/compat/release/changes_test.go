@@ -49,6 +49,10 @@ var knownBreaks = map[string][]string{
 		"Remove a persistent path by leaving it out of `dona setup --persist`, or replace it with one that contains it or is inside it",
 		"Run `dona compare` without `--pages` on a slow site, in a job with a short time limit",
 		"Rely on the rehearsal to find a download that fails only for GET, or whose body is an error page with another type than HTML",
+		"Have a worker that exits with an error within 30 s on purpose, or a tight time limit around `dona ship`",
+		"Accept `empty` for a page, and want it to fail when it redirects to a login form or refreshes to a missing page",
+		"Replace a list's links with one URL that another server provides, and that the version itself does not have",
+		"Search the output of `dona compare` for `nothing broke`, or require empty `dead_links`, although a page has a new console error, or an unlinked page has a dead link or image",
 	},
 }
 
