@@ -72,7 +72,7 @@ func (c checkout) run(command, wantJobs string, wantSuccess bool) string {
 const (
 	viteJobs  = "Releases/vite Explore/vite"
 	allJobs   = viteJobs + " Releases/hexo"
-	guideJobs = "RealSites ShipImage ShipDirectory ShipResults ShipTasks ShipAddedMachine ShipSequence ShipImageResults " +
+	guideJobs = "RealSites ShipImage ShipDirectory ShipResults ShipLimits ShipTasks ShipAddedMachine ShipSequence ShipImageResults " +
 		"ApplicationDirectory ApplicationImage NextDirectory NextImage PackagedBackup UpgradedServer Website"
 )
 
