@@ -25,7 +25,7 @@ func TestTheFixedRunIsAlwaysTheSame(t *testing.T) {
 	c := newCheckout(t)
 	first := c.run(0)
 	c.expect("targets", first.targets(), fixedTargets...)
-	c.expect("long tests", first.after("test-long "), "example.com/m", "example.com/m/"+sharedPackage)
+	c.expect("long tests", first.after("test-long "), "example.com/m", "example.com/m/cmd/internal/systest/boundaries", "example.com/m/"+sharedPackage)
 	for call, want := range map[string]int{
 		"race-quick example.com/m/host/api":   1,
 		"test example.com/m/host/api":         0,
