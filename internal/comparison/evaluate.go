@@ -150,12 +150,14 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 }
 
 // refusesOneUser reports whether a route's failures can never cause a rollback, so that waiting is of no
-// use. If it has never worked on the canary while stable keeps serving it, the next user may fail too.
+// use. The next user may fail too if the canary has had no other, or if the route has never worked on the
+// canary while stable keeps serving it.
 func refusesOneUser(c *donav1.Comparison, route *donav1.SuspectedRoute) bool {
 	mayRefuseAll := slices.ContainsFunc(c.GetFailedRoutes(), func(f *donav1.FailedRoute) bool {
 		return f.GetRoute() == route.GetRoute() && f.GetSymptom() == route.GetSymptom() && f.GetInterleaved()
 	})
-	return judge.RefusesOneClient(route) && !mayRefuseAll
+	onlyUser := c.GetAll().GetCanary().GetVisitors() == 1
+	return judge.RefusesOneClient(route) && !mayRefuseAll && !onlyUser
 }
 
 func failsForSeveral(route *donav1.SuspectedRoute) bool {
