@@ -8,7 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/internal/residency"
 	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -96,6 +98,15 @@ func testBoundaries(t *testing.T, released version, command []string, restartFla
 	r.awaitFlows(early)
 
 	t.Log("a restart from the disk cache in another boundary")
+	fullWeight := service.LBWeight(service.Load{Age: time.Hour})
+	systest.Within(t, patience, func() error { // each step of the slow start is a new version
+		weight := r.statusOf("mail").GetConfig().GetEndpoints()[0].GetLbWeight()
+		if service.Published(weight, fullWeight) != weight {
+			return fmt.Errorf("the weight of mail is still rising from %d", weight)
+		}
+		return nil
+	})
+	r.awaitWatchers("mail", 2)
 	cached := r.statusOf("mail").GetConfig().GetVersion()
 	us.Stop(patience)
 	link := r.Relay(r.address)
