@@ -832,6 +832,80 @@ func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
+// Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
+type RolloutStatus_Cause int32
+
+const (
+	RolloutStatus_CAUSE_UNSPECIFIED            RolloutStatus_Cause = 0 // only from hosts up to 0.8.0, which also lack the three fields after cause
+	RolloutStatus_CAUSE_OTHER                  RolloutStatus_Cause = 1
+	RolloutStatus_CAUSE_STARTING               RolloutStatus_Cause = 2  // PENDING: a canary endpoint runs, but has not passed its health check yet
+	RolloutStatus_CAUSE_CRASHED_AT_STARTUP     RolloutStatus_Cause = 3  // PENDING: a canary endpoint has crashed, and may start again
+	RolloutStatus_CAUSE_BREACH                 RolloutStatus_Cause = 4  // of a check, before the promotion
+	RolloutStatus_CAUSE_BREACH_AFTER_PROMOTION RolloutStatus_Cause = 5  // a check or a route proved a fault in the promoted variant
+	RolloutStatus_CAUSE_CANARY_FAILED          RolloutStatus_Cause = 6  // its endpoints crashed or disappeared
+	RolloutStatus_CAUSE_DEADLINE               RolloutStatus_Cause = 7  // the progress deadline ended it
+	RolloutStatus_CAUSE_NEVER_HEALTHY          RolloutStatus_Cause = 8  // likewise, while a canary endpoint had not passed its health check
+	RolloutStatus_CAUSE_OPERATOR               RolloutStatus_Cause = 9  // a command, or a newer variant
+	RolloutStatus_CAUSE_WITHDRAWN              RolloutStatus_Cause = 10 // an abort with ControlRolloutRequest.withdrawal
+)
+
+// Enum value maps for RolloutStatus_Cause.
+var (
+	RolloutStatus_Cause_name = map[int32]string{
+		0:  "CAUSE_UNSPECIFIED",
+		1:  "CAUSE_OTHER",
+		2:  "CAUSE_STARTING",
+		3:  "CAUSE_CRASHED_AT_STARTUP",
+		4:  "CAUSE_BREACH",
+		5:  "CAUSE_BREACH_AFTER_PROMOTION",
+		6:  "CAUSE_CANARY_FAILED",
+		7:  "CAUSE_DEADLINE",
+		8:  "CAUSE_NEVER_HEALTHY",
+		9:  "CAUSE_OPERATOR",
+		10: "CAUSE_WITHDRAWN",
+	}
+	RolloutStatus_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED":            0,
+		"CAUSE_OTHER":                  1,
+		"CAUSE_STARTING":               2,
+		"CAUSE_CRASHED_AT_STARTUP":     3,
+		"CAUSE_BREACH":                 4,
+		"CAUSE_BREACH_AFTER_PROMOTION": 5,
+		"CAUSE_CANARY_FAILED":          6,
+		"CAUSE_DEADLINE":               7,
+		"CAUSE_NEVER_HEALTHY":          8,
+		"CAUSE_OPERATOR":               9,
+		"CAUSE_WITHDRAWN":              10,
+	}
+)
+
+func (x RolloutStatus_Cause) Enum() *RolloutStatus_Cause {
+	p := new(RolloutStatus_Cause)
+	*p = x
+	return p
+}
+
+func (x RolloutStatus_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RolloutStatus_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+}
+
+func (RolloutStatus_Cause) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[13]
+}
+
+func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RolloutStatus_Cause.Descriptor instead.
+func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+}
+
 type RolloutStatus_State int32
 
 const (
@@ -883,11 +957,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[13]
+	return &file_dona_v1_control_proto_enumTypes[14]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -896,7 +970,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -938,11 +1012,11 @@ func (x ReleaseSummary_Level) String() string {
 }
 
 func (ReleaseSummary_Level) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (ReleaseSummary_Level) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
@@ -1006,11 +1080,11 @@ func (x ReleaseSummary_Action_Kind) String() string {
 }
 
 func (ReleaseSummary_Action_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
 }
 
 func (ReleaseSummary_Action_Kind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[15]
+	return &file_dona_v1_control_proto_enumTypes[16]
 }
 
 func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
@@ -1070,11 +1144,11 @@ func (x AfterPromotionStatus_State) String() string {
 }
 
 func (AfterPromotionStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
 }
 
 func (AfterPromotionStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[16]
+	return &file_dona_v1_control_proto_enumTypes[17]
 }
 
 func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
@@ -1084,6 +1158,77 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+}
+
+// Treat an unknown value like CAUSE_OTHER.
+type AnalysisResult_Cause int32
+
+const (
+	AnalysisResult_CAUSE_UNSPECIFIED      AnalysisResult_Cause = 0 // only from hosts up to 0.8.0
+	AnalysisResult_CAUSE_OTHER            AnalysisResult_Cause = 1 // such as the provider's own result or error
+	AnalysisResult_CAUSE_NOT_MEASURED     AnalysisResult_Cause = 2 // MISSING: there is no result yet
+	AnalysisResult_CAUSE_EARLIER_STEP     AnalysisResult_Cause = 3 // MISSING: the newest result is from another step
+	AnalysisResult_CAUSE_EXPIRED          AnalysisResult_Cause = 4 // MISSING: the newest result is too old
+	AnalysisResult_CAUSE_RUNNING          AnalysisResult_Cause = 5 // MISSING: the first attempt of a check that runs once is in flight
+	AnalysisResult_CAUSE_RETRYING         AnalysisResult_Cause = 6 // MISSING: a later attempt is in flight
+	AnalysisResult_CAUSE_NO_LIMIT         AnalysisResult_Cause = 7 // PASS: no limit is set
+	AnalysisResult_CAUSE_NOT_APPLICABLE   AnalysisResult_Cause = 8 // PASS: it applies only before the first step
+	AnalysisResult_CAUSE_NOTHING_COMPARED AnalysisResult_Cause = 9 // PASS: the comparison had no requests, or the rehearsal no pages
+)
+
+// Enum value maps for AnalysisResult_Cause.
+var (
+	AnalysisResult_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "CAUSE_OTHER",
+		2: "CAUSE_NOT_MEASURED",
+		3: "CAUSE_EARLIER_STEP",
+		4: "CAUSE_EXPIRED",
+		5: "CAUSE_RUNNING",
+		6: "CAUSE_RETRYING",
+		7: "CAUSE_NO_LIMIT",
+		8: "CAUSE_NOT_APPLICABLE",
+		9: "CAUSE_NOTHING_COMPARED",
+	}
+	AnalysisResult_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED":      0,
+		"CAUSE_OTHER":            1,
+		"CAUSE_NOT_MEASURED":     2,
+		"CAUSE_EARLIER_STEP":     3,
+		"CAUSE_EXPIRED":          4,
+		"CAUSE_RUNNING":          5,
+		"CAUSE_RETRYING":         6,
+		"CAUSE_NO_LIMIT":         7,
+		"CAUSE_NOT_APPLICABLE":   8,
+		"CAUSE_NOTHING_COMPARED": 9,
+	}
+)
+
+func (x AnalysisResult_Cause) Enum() *AnalysisResult_Cause {
+	p := new(AnalysisResult_Cause)
+	*p = x
+	return p
+}
+
+func (x AnalysisResult_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AnalysisResult_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
+}
+
+func (AnalysisResult_Cause) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[18]
+}
+
+func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AnalysisResult_Cause.Descriptor instead.
+func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1122,11 +1267,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[17]
+	return &file_dona_v1_control_proto_enumTypes[19]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -1180,11 +1325,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[18]
+	return &file_dona_v1_control_proto_enumTypes[20]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -1232,11 +1377,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[19]
+	return &file_dona_v1_control_proto_enumTypes[21]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1284,11 +1429,11 @@ func (x ShapeObservation_Result) String() string {
 }
 
 func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
 }
 
 func (ShapeObservation_Result) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[20]
+	return &file_dona_v1_control_proto_enumTypes[22]
 }
 
 func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
@@ -5933,6 +6078,7 @@ type ControlRolloutRequest struct {
 	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`                      // LIFT_QUARANTINE, ROLLBACK_TO, and ACCEPT_DIFFERENCE, where empty = the newest rollout's canary
 	Differences   []string                     `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`              // ACCEPT_DIFFERENCE: SYMPTOM or SYMPTOM:ROUTE; empty = RolloutStatus.difference
 	RolloutId     string                       `protobuf:"bytes,6,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // if set, the request fails unless this is the service's newest rollout; hosts up to 0.7.0 ignore it
+	Withdrawal    bool                         `protobuf:"varint,7,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`               // ABORT: another variant was requested, so this is no verdict on the canary; hosts up to 0.8.0 ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6009,6 +6155,13 @@ func (x *ControlRolloutRequest) GetRolloutId() string {
 	return ""
 }
 
+func (x *ControlRolloutRequest) GetWithdrawal() bool {
+	if x != nil {
+		return x.Withdrawal
+	}
+	return false
+}
+
 type RolloutStatus struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Service            string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -6046,6 +6199,10 @@ type RolloutStatus struct {
 	AfterPromotion     *AfterPromotionStatus  `protobuf:"bytes,33,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`                // set once checks with after_promotion_seconds have begun
 	EndedUnix          int64                  `protobuf:"varint,34,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`                              // 0 while it is in progress
 	Summary            *ReleaseSummary        `protobuf:"bytes,35,opt,name=summary,proto3" json:"summary,omitempty"`                                                    // absent from hosts up to 0.7.0
+	Cause              RolloutStatus_Cause    `protobuf:"varint,36,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`                      // the fact that reason describes
+	BreachedCheck      string                 `protobuf:"bytes,37,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"`                   // the name of the check that caused a rollback, if one did
+	TypedWarnings      []*Alert               `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"`                   // one for each of warnings, in the same order
+	TypedAlarms        []*Alert               `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`                         // one for alarm, and one for a promoted variant that is failing
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6325,6 +6482,34 @@ func (x *RolloutStatus) GetSummary() *ReleaseSummary {
 	return nil
 }
 
+func (x *RolloutStatus) GetCause() RolloutStatus_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return RolloutStatus_CAUSE_UNSPECIFIED
+}
+
+func (x *RolloutStatus) GetBreachedCheck() string {
+	if x != nil {
+		return x.BreachedCheck
+	}
+	return ""
+}
+
+func (x *RolloutStatus) GetTypedWarnings() []*Alert {
+	if x != nil {
+		return x.TypedWarnings
+	}
+	return nil
+}
+
+func (x *RolloutStatus) GetTypedAlarms() []*Alert {
+	if x != nil {
+		return x.TypedAlarms
+	}
+	return nil
+}
+
 // ReleaseSummary tells a person what is wrong with a release, for whom, what the host does about
 // it, and what they can do. For a service's newest rollout, it also covers the version that serves.
 // Every string is one line of plain text, which can contain text from requests and plugins. The
@@ -6348,6 +6533,7 @@ type ReleaseSummary struct {
 	Details []string `protobuf:"bytes,10,rep,name=details,proto3" json:"details,omitempty"`
 	// While a rollout progresses: the sum of what is left of its steps, for when seconds_left has no estimate.
 	MinSecondsLeft uint32 `protobuf:"varint,11,opt,name=min_seconds_left,json=minSecondsLeft,proto3" json:"min_seconds_left,omitempty"`
+	UsersFailing   bool   `protobuf:"varint,12,opt,name=users_failing,json=usersFailing,proto3" json:"users_failing,omitempty"` // requests of users are failing now; hosts up to 0.8.0 do not set it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -6457,6 +6643,13 @@ func (x *ReleaseSummary) GetMinSecondsLeft() uint32 {
 		return x.MinSecondsLeft
 	}
 	return 0
+}
+
+func (x *ReleaseSummary) GetUsersFailing() bool {
+	if x != nil {
+		return x.UsersFailing
+	}
+	return false
 }
 
 // A promoted variant that is still protected by an earlier one.
@@ -6621,6 +6814,7 @@ type AnalysisResult struct {
 	Advisory         bool                   `protobuf:"varint,11,opt,name=advisory,proto3" json:"advisory,omitempty"`                                           // does not affect the rollout
 	RunningSinceUnix int64                  `protobuf:"varint,12,opt,name=running_since_unix,json=runningSinceUnix,proto3" json:"running_since_unix,omitempty"` // start of a measurement that is still running; 0 = none
 	AfterPromotion   bool                   `protobuf:"varint,13,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`         // measured after the promotion, because of after_promotion_seconds
+	Cause            AnalysisResult_Cause   `protobuf:"varint,14,opt,name=cause,proto3,enum=dona.v1.AnalysisResult_Cause" json:"cause,omitempty"`               // the fact that detail describes
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -6744,6 +6938,13 @@ func (x *AnalysisResult) GetAfterPromotion() bool {
 		return x.AfterPromotion
 	}
 	return false
+}
+
+func (x *AnalysisResult) GetCause() AnalysisResult_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return AnalysisResult_CAUSE_UNSPECIFIED
 }
 
 type VariantStats struct {
@@ -10910,7 +11111,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x13dona/v1/alert.proto\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\x83\a\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -11444,7 +11645,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x04When\x12\x14\n" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_EACH_STEP\x10\x01\x12\x17\n" +
-	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\xe9\x03\n" +
+	"\x13WHEN_BEFORE_TRAFFIC\x10\x02\"\x89\x04\n" +
 	"\x15ControlRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12=\n" +
 	"\x06action\x18\x02 \x01(\x0e2%.dona.v1.ControlRolloutRequest.ActionR\x06action\x12\x16\n" +
@@ -11452,7 +11653,10 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\avariant\x18\x04 \x01(\tR\avariant\x12 \n" +
 	"\vdifferences\x18\x05 \x03(\tR\vdifferences\x12\x1d\n" +
 	"\n" +
-	"rollout_id\x18\x06 \x01(\tR\trolloutId\"\x83\x02\n" +
+	"rollout_id\x18\x06 \x01(\tR\trolloutId\x12\x1e\n" +
+	"\n" +
+	"withdrawal\x18\a \x01(\bR\n" +
+	"withdrawal\"\x83\x02\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fACTION_PAUSE\x10\x01\x12\x11\n" +
@@ -11465,7 +11669,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xe8\v\n" +
+	"\"\xb4\x0f\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -11506,7 +11710,24 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0fafter_promotion\x18! \x01(\v2\x1d.dona.v1.AfterPromotionStatusR\x0eafterPromotion\x12\x1d\n" +
 	"\n" +
 	"ended_unix\x18\" \x01(\x03R\tendedUnix\x121\n" +
-	"\asummary\x18# \x01(\v2\x17.dona.v1.ReleaseSummaryR\asummary\"\xc1\x01\n" +
+	"\asummary\x18# \x01(\v2\x17.dona.v1.ReleaseSummaryR\asummary\x122\n" +
+	"\x05cause\x18$ \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
+	"\x0ebreached_check\x18% \x01(\tR\rbreachedCheck\x125\n" +
+	"\x0etyped_warnings\x18& \x03(\v2\x0e.dona.v1.AlertR\rtypedWarnings\x121\n" +
+	"\ftyped_alarms\x18' \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\"\x84\x02\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vCAUSE_OTHER\x10\x01\x12\x12\n" +
+	"\x0eCAUSE_STARTING\x10\x02\x12\x1c\n" +
+	"\x18CAUSE_CRASHED_AT_STARTUP\x10\x03\x12\x10\n" +
+	"\fCAUSE_BREACH\x10\x04\x12 \n" +
+	"\x1cCAUSE_BREACH_AFTER_PROMOTION\x10\x05\x12\x17\n" +
+	"\x13CAUSE_CANARY_FAILED\x10\x06\x12\x12\n" +
+	"\x0eCAUSE_DEADLINE\x10\a\x12\x17\n" +
+	"\x13CAUSE_NEVER_HEALTHY\x10\b\x12\x12\n" +
+	"\x0eCAUSE_OPERATOR\x10\t\x12\x13\n" +
+	"\x0fCAUSE_WITHDRAWN\x10\n" +
+	"\"\xc1\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_PENDING\x10\x01\x12\x15\n" +
@@ -11516,7 +11737,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_PROMOTED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x11\n" +
 	"\rSTATE_ABORTED\x10\a\x12\x14\n" +
-	"\x10STATE_SUPERSEDED\x10\b\"\xd5\a\n" +
+	"\x10STATE_SUPERSEDED\x10\b\"\xfa\a\n" +
 	"\x0eReleaseSummary\x123\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x1d.dona.v1.ReleaseSummary.LevelR\x05level\x12\x1a\n" +
 	"\bheadline\x18\x02 \x01(\tR\bheadline\x12<\n" +
@@ -11529,7 +11750,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x13stopped_predecessor\x18\t \x01(\tR\x12stoppedPredecessor\x12\x18\n" +
 	"\adetails\x18\n" +
 	" \x03(\tR\adetails\x12(\n" +
-	"\x10min_seconds_left\x18\v \x01(\rR\x0eminSecondsLeft\x1aO\n" +
+	"\x10min_seconds_left\x18\v \x01(\rR\x0eminSecondsLeft\x12#\n" +
+	"\rusers_failing\x18\f \x01(\bR\fusersFailing\x1aO\n" +
 	"\bEvidence\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x19\n" +
@@ -11578,7 +11800,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eSTATE_BREACHED\x10\x04\x12\x13\n" +
 	"\x0fSTATE_CANCELLED\x10\x05\x12\x15\n" +
 	"\x11STATE_ROLLED_BACK\x10\x06\x12\x1b\n" +
-	"\x17STATE_RESTORED_BREACHES\x10\a\"\xa5\x03\n" +
+	"\x17STATE_RESTORED_BREACHES\x10\a\"\xc0\x05\n" +
 	"\x0eAnalysisResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x10.dona.v1.VerdictR\averdict\x12\x14\n" +
@@ -11593,7 +11815,19 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	" \x01(\bR\bhasValue\x12\x1a\n" +
 	"\badvisory\x18\v \x01(\bR\badvisory\x12,\n" +
 	"\x12running_since_unix\x18\f \x01(\x03R\x10runningSinceUnix\x12'\n" +
-	"\x0fafter_promotion\x18\r \x01(\bR\x0eafterPromotion\"\x8b\x02\n" +
+	"\x0fafter_promotion\x18\r \x01(\bR\x0eafterPromotion\x123\n" +
+	"\x05cause\x18\x0e \x01(\x0e2\x1d.dona.v1.AnalysisResult.CauseR\x05cause\"\xe3\x01\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vCAUSE_OTHER\x10\x01\x12\x16\n" +
+	"\x12CAUSE_NOT_MEASURED\x10\x02\x12\x16\n" +
+	"\x12CAUSE_EARLIER_STEP\x10\x03\x12\x11\n" +
+	"\rCAUSE_EXPIRED\x10\x04\x12\x11\n" +
+	"\rCAUSE_RUNNING\x10\x05\x12\x12\n" +
+	"\x0eCAUSE_RETRYING\x10\x06\x12\x12\n" +
+	"\x0eCAUSE_NO_LIMIT\x10\a\x12\x18\n" +
+	"\x14CAUSE_NOT_APPLICABLE\x10\b\x12\x1a\n" +
+	"\x16CAUSE_NOTHING_COMPARED\x10\t\"\x8b\x02\n" +
 	"\fVariantStats\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
@@ -12085,7 +12319,7 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 21)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 23)
 var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
@@ -12101,312 +12335,319 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(AuditEvent_Decision)(0),             // 10: dona.v1.AuditEvent.Decision
 	(AnalysisQuery_When)(0),              // 11: dona.v1.AnalysisQuery.When
 	(ControlRolloutRequest_Action)(0),    // 12: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_State)(0),             // 13: dona.v1.RolloutStatus.State
-	(ReleaseSummary_Level)(0),            // 14: dona.v1.ReleaseSummary.Level
-	(ReleaseSummary_Action_Kind)(0),      // 15: dona.v1.ReleaseSummary.Action.Kind
-	(AfterPromotionStatus_State)(0),      // 16: dona.v1.AfterPromotionStatus.State
-	(StartDeploymentRequest_Strategy)(0), // 17: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 18: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 19: dona.v1.EndpointHealth.State
-	(ShapeObservation_Result)(0),         // 20: dona.v1.ShapeObservation.Result
-	(*Empty)(nil),                        // 21: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 22: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 23: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 24: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 25: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 26: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 27: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 28: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 29: dona.v1.ConfigSnapshot
-	(*Boundaries)(nil),                   // 30: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 31: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 32: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 33: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 34: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 35: dona.v1.VariantWeight
-	(*Route)(nil),                        // 36: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 37: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 38: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 39: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 40: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 41: dona.v1.FlagValue
-	(*Condition)(nil),                    // 42: dona.v1.Condition
-	(*Bucketing)(nil),                    // 43: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 44: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 45: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 46: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 47: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 48: dona.v1.StatsBatch
-	(*RouteWatch)(nil),                   // 49: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 50: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 51: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 52: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 53: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 54: dona.v1.Page
-	(*RouteOpinions)(nil),                // 55: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 56: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 57: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 58: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 59: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 60: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 61: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 62: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 63: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 64: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 65: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 66: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 67: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 68: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 69: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 70: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 71: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 72: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 73: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 74: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 75: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 76: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 77: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 78: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 79: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 80: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 81: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 82: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 83: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 84: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 85: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 86: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 87: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 88: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 89: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 90: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 91: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 92: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 93: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 94: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 95: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 96: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 97: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 98: dona.v1.IngressRules
-	(*SharedService)(nil),                // 99: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 100: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 101: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 102: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 103: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 104: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 105: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 106: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 107: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 108: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 109: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 110: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 111: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 112: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 113: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 114: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 115: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 116: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 117: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 118: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 119: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 120: dona.v1.ShapeObservation
-	nil,                                  // 121: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 122: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 123: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 124: dona.v1.ReleaseSummary.Action
-	nil,                                  // 125: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 126: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 127: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 128: dona.v1.Release.ConfigEntry
-	nil,                                  // 129: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 130: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 131: google.protobuf.Struct
+	(RolloutStatus_Cause)(0),             // 13: dona.v1.RolloutStatus.Cause
+	(RolloutStatus_State)(0),             // 14: dona.v1.RolloutStatus.State
+	(ReleaseSummary_Level)(0),            // 15: dona.v1.ReleaseSummary.Level
+	(ReleaseSummary_Action_Kind)(0),      // 16: dona.v1.ReleaseSummary.Action.Kind
+	(AfterPromotionStatus_State)(0),      // 17: dona.v1.AfterPromotionStatus.State
+	(AnalysisResult_Cause)(0),            // 18: dona.v1.AnalysisResult.Cause
+	(StartDeploymentRequest_Strategy)(0), // 19: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 20: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 21: dona.v1.EndpointHealth.State
+	(ShapeObservation_Result)(0),         // 22: dona.v1.ShapeObservation.Result
+	(*Empty)(nil),                        // 23: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 24: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 25: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 26: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 27: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 28: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 29: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 30: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 31: dona.v1.ConfigSnapshot
+	(*Boundaries)(nil),                   // 32: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 33: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 34: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 35: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 36: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 37: dona.v1.VariantWeight
+	(*Route)(nil),                        // 38: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 39: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 40: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 41: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 42: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 43: dona.v1.FlagValue
+	(*Condition)(nil),                    // 44: dona.v1.Condition
+	(*Bucketing)(nil),                    // 45: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 46: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 47: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 48: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 49: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 50: dona.v1.StatsBatch
+	(*RouteWatch)(nil),                   // 51: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 52: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 53: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 54: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 55: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 56: dona.v1.Page
+	(*RouteOpinions)(nil),                // 57: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 58: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 59: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 60: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 61: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 62: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 63: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 64: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 65: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 66: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 67: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 68: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 69: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 70: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 71: dona.v1.ControlRolloutRequest
+	(*RolloutStatus)(nil),                // 72: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 73: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 74: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 75: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 76: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 77: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 78: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 79: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 80: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 81: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 82: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 83: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 84: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 85: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 86: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 87: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 88: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 89: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 90: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 91: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 92: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 93: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 94: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 95: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 96: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 97: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 98: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 99: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 100: dona.v1.IngressRules
+	(*SharedService)(nil),                // 101: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 102: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 103: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 104: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 105: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 106: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 107: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 108: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 109: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 110: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 111: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 112: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 113: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 114: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 115: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 116: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 117: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 118: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 119: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 120: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 121: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 122: dona.v1.ShapeObservation
+	nil,                                  // 123: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 124: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 125: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 126: dona.v1.ReleaseSummary.Action
+	nil,                                  // 127: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 128: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 129: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 130: dona.v1.Release.ConfigEntry
+	nil,                                  // 131: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 132: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 133: google.protobuf.Struct
+	(*Alert)(nil),                        // 134: dona.v1.Alert
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	121, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	23,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	24,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	34,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	35,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	40,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	39,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	130, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	123, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	25,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	26,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	36,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	37,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	42,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	41,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	132, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	32,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	51,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	31,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	49,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	30,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	122, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	33,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	35,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	34,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	34,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	53,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	33,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	51,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	32,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	124, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	35,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	37,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	36,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 19: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	36,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	38,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	45,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	38,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	40,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	47,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 23: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	41,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	42,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	43,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	44,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 26: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	43,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	45,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 28: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	42,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	44,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	43,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	40,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	47,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	60,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	61,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	62,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	63,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	60,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	59,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	58,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	56,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	53,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	50,  // 43: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	52,  // 44: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	54,  // 45: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	55,  // 46: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	55,  // 47: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	57,  // 48: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	118, // 49: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	44,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	46,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	45,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	42,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	49,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	62,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	63,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	64,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	65,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	62,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	61,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	60,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	58,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	55,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	52,  // 43: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	54,  // 44: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	56,  // 45: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	57,  // 46: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	57,  // 47: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	59,  // 48: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	120, // 49: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 50: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	10,  // 51: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	68,  // 52: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	67,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	36,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	66,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	131, // 56: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	70,  // 52: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	69,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	38,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	68,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	133, // 56: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	11,  // 57: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	12,  // 58: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	13,  // 59: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	74,  // 60: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	67,  // 61: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	72,  // 62: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	73,  // 63: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	71,  // 64: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	14,  // 65: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	123, // 66: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	124, // 67: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	16,  // 68: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 69: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	125, // 70: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	126, // 71: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	127, // 72: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	128, // 73: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	17,  // 74: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	65,  // 75: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	17,  // 76: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	18,  // 77: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	39,  // 78: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	131, // 79: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	131, // 80: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	29,  // 81: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	70,  // 82: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	75,  // 83: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	81,  // 84: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	95,  // 85: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	96,  // 86: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	99,  // 87: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	94,  // 88: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	93,  // 89: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	91,  // 90: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	129, // 91: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	34,  // 92: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	87,  // 93: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	88,  // 94: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	89,  // 95: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	90,  // 96: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	92,  // 97: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	19,  // 98: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	39,  // 99: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	131, // 100: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	131, // 101: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 102: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	63,  // 103: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	96,  // 104: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	77,  // 105: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	79,  // 106: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	114, // 107: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	114, // 108: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	114, // 109: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	114, // 110: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	114, // 111: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	114, // 112: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	114, // 113: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	55,  // 114: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	113, // 115: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	112, // 116: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	24,  // 117: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	119, // 118: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 119: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	116, // 120: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	116, // 121: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	115, // 122: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	116, // 123: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	116, // 124: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	117, // 125: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 126: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 127: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	120, // 128: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	119, // 129: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	20,  // 130: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	15,  // 131: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	22,  // 132: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	28,  // 133: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	48,  // 134: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	97,  // 135: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	25,  // 136: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	46,  // 137: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	65,  // 138: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	69,  // 139: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	37,  // 140: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	76,  // 141: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	78,  // 142: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	80,  // 143: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	82,  // 144: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	83,  // 145: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	84,  // 146: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	85,  // 147: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	85,  // 148: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	107, // 149: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	100, // 150: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	102, // 151: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	104, // 152: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	105, // 153: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	106, // 154: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	109, // 155: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	27,  // 156: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	29,  // 157: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	64,  // 158: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	98,  // 159: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	26,  // 160: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	21,  // 161: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	21,  // 162: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	70,  // 163: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	21,  // 164: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	77,  // 165: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	79,  // 166: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	81,  // 167: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	21,  // 168: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	21,  // 169: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	21,  // 170: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	86,  // 171: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	86,  // 172: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	108, // 173: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	101, // 174: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	103, // 175: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	21,  // 176: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	21,  // 177: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	21,  // 178: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	110, // 179: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	156, // [156:180] is the sub-list for method output_type
-	132, // [132:156] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	14,  // 59: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	76,  // 60: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	69,  // 61: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	74,  // 62: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	75,  // 63: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	73,  // 64: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	13,  // 65: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	134, // 66: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	134, // 67: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	15,  // 68: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	125, // 69: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	126, // 70: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	17,  // 71: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 72: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	18,  // 73: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	127, // 74: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	128, // 75: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	129, // 76: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	130, // 77: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	19,  // 78: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	67,  // 79: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	19,  // 80: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	20,  // 81: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	41,  // 82: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	133, // 83: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	133, // 84: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	31,  // 85: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	72,  // 86: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	77,  // 87: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	83,  // 88: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	97,  // 89: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	98,  // 90: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	101, // 91: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	96,  // 92: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	95,  // 93: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	93,  // 94: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	131, // 95: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	36,  // 96: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	89,  // 97: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	90,  // 98: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	91,  // 99: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	92,  // 100: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	94,  // 101: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	21,  // 102: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	41,  // 103: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	133, // 104: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	133, // 105: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 106: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	65,  // 107: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	98,  // 108: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	79,  // 109: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	81,  // 110: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	116, // 111: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	116, // 112: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	116, // 113: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	116, // 114: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	116, // 115: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	116, // 116: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	116, // 117: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	57,  // 118: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	115, // 119: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	114, // 120: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	26,  // 121: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	121, // 122: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 123: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	118, // 124: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	118, // 125: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	117, // 126: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	118, // 127: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	118, // 128: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	119, // 129: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 130: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 131: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	122, // 132: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	121, // 133: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	22,  // 134: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	16,  // 135: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	24,  // 136: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	30,  // 137: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	50,  // 138: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	99,  // 139: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	27,  // 140: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	48,  // 141: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	67,  // 142: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	71,  // 143: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	39,  // 144: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	78,  // 145: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	80,  // 146: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	82,  // 147: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	84,  // 148: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	85,  // 149: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	86,  // 150: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	87,  // 151: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	87,  // 152: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	109, // 153: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	102, // 154: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	104, // 155: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	106, // 156: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	107, // 157: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	108, // 158: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	111, // 159: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	29,  // 160: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	31,  // 161: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	66,  // 162: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	100, // 163: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	28,  // 164: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	23,  // 165: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	23,  // 166: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	72,  // 167: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	23,  // 168: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	79,  // 169: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	81,  // 170: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	83,  // 171: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	23,  // 172: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	23,  // 173: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	23,  // 174: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	88,  // 175: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	88,  // 176: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	110, // 177: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	103, // 178: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	105, // 179: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	23,  // 180: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	23,  // 181: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	23,  // 182: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	112, // 183: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	160, // [160:184] is the sub-list for method output_type
+	136, // [136:160] is the sub-list for method input_type
+	136, // [136:136] is the sub-list for extension type_name
+	136, // [136:136] is the sub-list for extension extendee
+	0,   // [0:136] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -12414,6 +12655,7 @@ func file_dona_v1_control_proto_init() {
 	if File_dona_v1_control_proto != nil {
 		return
 	}
+	file_dona_v1_alert_proto_init()
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[21].OneofWrappers = []any{
@@ -12431,7 +12673,7 @@ func file_dona_v1_control_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      21,
+			NumEnums:      23,
 			NumMessages:   109,
 			NumExtensions: 0,
 			NumServices:   1,

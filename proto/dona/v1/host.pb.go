@@ -601,6 +601,7 @@ type HostStatus struct {
 	StoreUsedBytes     uint64                 `protobuf:"varint,9,opt,name=store_used_bytes,json=storeUsedBytes,proto3" json:"store_used_bytes,omitempty"`
 	StoreCapacityBytes uint64                 `protobuf:"varint,10,opt,name=store_capacity_bytes,json=storeCapacityBytes,proto3" json:"store_capacity_bytes,omitempty"` // 0 = unlimited or unknown
 	Warnings           []string               `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // only from AdoptStore: the rollouts that resume
+	TypedAlarms        []*Alert               `protobuf:"bytes,12,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`                         // one for each of alarms, in the same order
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -708,6 +709,13 @@ func (x *HostStatus) GetStoreCapacityBytes() uint64 {
 func (x *HostStatus) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *HostStatus) GetTypedAlarms() []*Alert {
+	if x != nil {
+		return x.TypedAlarms
 	}
 	return nil
 }
@@ -2132,7 +2140,7 @@ var File_dona_v1_host_proto protoreflect.FileDescriptor
 
 const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/host.proto\x12\adona.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\x14\n" +
+	"\x12dona/v1/host.proto\x12\adona.v1\x1a\x13dona/v1/alert.proto\x1a\x1ddona/v1/cluster_plugins.proto\"\x14\n" +
 	"\x12ListPluginsRequest\"\xbc\x01\n" +
 	"\x10ListPluginsReply\x12/\n" +
 	"\aplugins\x18\x01 \x03(\v2\x15.dona.v1.PluginStatusR\aplugins\x126\n" +
@@ -2179,7 +2187,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\"\x10\n" +
-	"\x0eGetHostRequest\"\xea\x02\n" +
+	"\x0eGetHostRequest\"\x9d\x03\n" +
 	"\n" +
 	"HostStatus\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x18\n" +
@@ -2197,7 +2205,8 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x10store_used_bytes\x18\t \x01(\x04R\x0estoreUsedBytes\x120\n" +
 	"\x14store_capacity_bytes\x18\n" +
 	" \x01(\x04R\x12storeCapacityBytes\x12\x1a\n" +
-	"\bwarnings\x18\v \x03(\tR\bwarnings\"+\n" +
+	"\bwarnings\x18\v \x03(\tR\bwarnings\x121\n" +
+	"\ftyped_alarms\x18\f \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\"+\n" +
 	"\x11AdoptStoreRequest\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"-\n" +
 	"\x13ReleaseStoreRequest\x12\x16\n" +
@@ -2376,6 +2385,7 @@ var file_dona_v1_host_proto_goTypes = []any{
 	(*ReadAuditFileReply)(nil),       // 34: dona.v1.ReadAuditFileReply
 	(*ClusterPlugin)(nil),            // 35: dona.v1.ClusterPlugin
 	(*PluginMember)(nil),             // 36: dona.v1.PluginMember
+	(*Alert)(nil),                    // 37: dona.v1.Alert
 }
 var file_dona_v1_host_proto_depIdxs = []int32{
 	4,  // 0: dona.v1.ListPluginsReply.plugins:type_name -> dona.v1.PluginStatus
@@ -2383,51 +2393,52 @@ var file_dona_v1_host_proto_depIdxs = []int32{
 	35, // 2: dona.v1.ListPluginsReply.cluster_plugins:type_name -> dona.v1.ClusterPlugin
 	36, // 3: dona.v1.PluginStatus.members:type_name -> dona.v1.PluginMember
 	30, // 4: dona.v1.HostStatus.ca:type_name -> dona.v1.CAStatus
-	14, // 5: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
-	23, // 6: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
-	26, // 7: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
-	0,  // 8: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
-	1,  // 9: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
-	3,  // 10: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
-	3,  // 11: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
-	5,  // 12: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
-	7,  // 13: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
-	9,  // 14: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
-	10, // 15: dona.v1.HostAdmin.ReleaseStore:input_type -> dona.v1.ReleaseStoreRequest
-	12, // 16: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
-	15, // 17: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
-	17, // 18: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
-	19, // 19: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
-	21, // 20: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
-	24, // 21: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
-	27, // 22: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
-	28, // 23: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
-	29, // 24: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
-	31, // 25: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
-	33, // 26: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
-	2,  // 27: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
-	4,  // 28: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
-	4,  // 29: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
-	6,  // 30: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
-	8,  // 31: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
-	8,  // 32: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
-	11, // 33: dona.v1.HostAdmin.ReleaseStore:output_type -> dona.v1.ReleaseStoreReply
-	13, // 34: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
-	16, // 35: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
-	18, // 36: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
-	20, // 37: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
-	22, // 38: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
-	25, // 39: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
-	26, // 40: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
-	26, // 41: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
-	30, // 42: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
-	32, // 43: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
-	34, // 44: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
-	27, // [27:45] is the sub-list for method output_type
-	9,  // [9:27] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	37, // 5: dona.v1.HostStatus.typed_alarms:type_name -> dona.v1.Alert
+	14, // 6: dona.v1.CheckStoreReply.chains:type_name -> dona.v1.CheckedChain
+	23, // 7: dona.v1.ListTokensReply.tokens:type_name -> dona.v1.BootstrapTokenInfo
+	26, // 8: dona.v1.ListIdentitiesReply.identities:type_name -> dona.v1.IdentityInfo
+	0,  // 9: dona.v1.RolloverCARequest.step:type_name -> dona.v1.RolloverCARequest.Step
+	1,  // 10: dona.v1.HostAdmin.ListPlugins:input_type -> dona.v1.ListPluginsRequest
+	3,  // 11: dona.v1.HostAdmin.ReloadPlugin:input_type -> dona.v1.PluginRequest
+	3,  // 12: dona.v1.HostAdmin.ResetPlugin:input_type -> dona.v1.PluginRequest
+	5,  // 13: dona.v1.HostAdmin.TailPluginLogs:input_type -> dona.v1.TailPluginLogsRequest
+	7,  // 14: dona.v1.HostAdmin.GetHost:input_type -> dona.v1.GetHostRequest
+	9,  // 15: dona.v1.HostAdmin.AdoptStore:input_type -> dona.v1.AdoptStoreRequest
+	10, // 16: dona.v1.HostAdmin.ReleaseStore:input_type -> dona.v1.ReleaseStoreRequest
+	12, // 17: dona.v1.HostAdmin.CheckStore:input_type -> dona.v1.CheckStoreRequest
+	15, // 18: dona.v1.HostAdmin.BackupStore:input_type -> dona.v1.BackupStoreRequest
+	17, // 19: dona.v1.HostAdmin.CreateToken:input_type -> dona.v1.CreateTokenRequest
+	19, // 20: dona.v1.HostAdmin.RevokeToken:input_type -> dona.v1.RevokeTokenRequest
+	21, // 21: dona.v1.HostAdmin.ListTokens:input_type -> dona.v1.ListTokensRequest
+	24, // 22: dona.v1.HostAdmin.ListIdentities:input_type -> dona.v1.ListIdentitiesRequest
+	27, // 23: dona.v1.HostAdmin.RevokeIdentity:input_type -> dona.v1.RevokeIdentityRequest
+	28, // 24: dona.v1.HostAdmin.ReinstateIdentity:input_type -> dona.v1.ReinstateIdentityRequest
+	29, // 25: dona.v1.HostAdmin.RolloverCA:input_type -> dona.v1.RolloverCARequest
+	31, // 26: dona.v1.HostAdmin.PruneAudit:input_type -> dona.v1.PruneAuditRequest
+	33, // 27: dona.v1.HostAdmin.ReadAuditFile:input_type -> dona.v1.ReadAuditFileRequest
+	2,  // 28: dona.v1.HostAdmin.ListPlugins:output_type -> dona.v1.ListPluginsReply
+	4,  // 29: dona.v1.HostAdmin.ReloadPlugin:output_type -> dona.v1.PluginStatus
+	4,  // 30: dona.v1.HostAdmin.ResetPlugin:output_type -> dona.v1.PluginStatus
+	6,  // 31: dona.v1.HostAdmin.TailPluginLogs:output_type -> dona.v1.PluginLogLine
+	8,  // 32: dona.v1.HostAdmin.GetHost:output_type -> dona.v1.HostStatus
+	8,  // 33: dona.v1.HostAdmin.AdoptStore:output_type -> dona.v1.HostStatus
+	11, // 34: dona.v1.HostAdmin.ReleaseStore:output_type -> dona.v1.ReleaseStoreReply
+	13, // 35: dona.v1.HostAdmin.CheckStore:output_type -> dona.v1.CheckStoreReply
+	16, // 36: dona.v1.HostAdmin.BackupStore:output_type -> dona.v1.BackupChunk
+	18, // 37: dona.v1.HostAdmin.CreateToken:output_type -> dona.v1.CreateTokenReply
+	20, // 38: dona.v1.HostAdmin.RevokeToken:output_type -> dona.v1.RevokeTokenReply
+	22, // 39: dona.v1.HostAdmin.ListTokens:output_type -> dona.v1.ListTokensReply
+	25, // 40: dona.v1.HostAdmin.ListIdentities:output_type -> dona.v1.ListIdentitiesReply
+	26, // 41: dona.v1.HostAdmin.RevokeIdentity:output_type -> dona.v1.IdentityInfo
+	26, // 42: dona.v1.HostAdmin.ReinstateIdentity:output_type -> dona.v1.IdentityInfo
+	30, // 43: dona.v1.HostAdmin.RolloverCA:output_type -> dona.v1.CAStatus
+	32, // 44: dona.v1.HostAdmin.PruneAudit:output_type -> dona.v1.PruneAuditReply
+	34, // 45: dona.v1.HostAdmin.ReadAuditFile:output_type -> dona.v1.ReadAuditFileReply
+	28, // [28:46] is the sub-list for method output_type
+	10, // [10:28] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_host_proto_init() }
@@ -2435,6 +2446,7 @@ func file_dona_v1_host_proto_init() {
 	if File_dona_v1_host_proto != nil {
 		return
 	}
+	file_dona_v1_alert_proto_init()
 	file_dona_v1_cluster_plugins_proto_init()
 	file_dona_v1_host_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}

@@ -21,6 +21,65 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Treat an unknown value like CAUSE_OTHER. The cause of a rollback is in rollout.
+type VariantStatus_Cause int32
+
+const (
+	VariantStatus_CAUSE_UNSPECIFIED        VariantStatus_Cause = 0 // only from hosts up to 0.8.0
+	VariantStatus_CAUSE_OTHER              VariantStatus_Cause = 1
+	VariantStatus_CAUSE_QUEUED             VariantStatus_Cause = 2 // HELD: its automatic rollout has not started yet
+	VariantStatus_CAUSE_BLOCKED            VariantStatus_Cause = 3 // HELD: something keeps its automatic rollout from starting
+	VariantStatus_CAUSE_CRASHED_AT_STARTUP VariantStatus_Cause = 4 // HELD: it is the service's first variant, which is not quarantined
+	VariantStatus_CAUSE_WITHDRAWN          VariantStatus_Cause = 5 // OUTCOME_ABORTED, with ControlRolloutRequest.withdrawal
+)
+
+// Enum value maps for VariantStatus_Cause.
+var (
+	VariantStatus_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "CAUSE_OTHER",
+		2: "CAUSE_QUEUED",
+		3: "CAUSE_BLOCKED",
+		4: "CAUSE_CRASHED_AT_STARTUP",
+		5: "CAUSE_WITHDRAWN",
+	}
+	VariantStatus_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED":        0,
+		"CAUSE_OTHER":              1,
+		"CAUSE_QUEUED":             2,
+		"CAUSE_BLOCKED":            3,
+		"CAUSE_CRASHED_AT_STARTUP": 4,
+		"CAUSE_WITHDRAWN":          5,
+	}
+)
+
+func (x VariantStatus_Cause) Enum() *VariantStatus_Cause {
+	p := new(VariantStatus_Cause)
+	*p = x
+	return p
+}
+
+func (x VariantStatus_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VariantStatus_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_variant_proto_enumTypes[0].Descriptor()
+}
+
+func (VariantStatus_Cause) Type() protoreflect.EnumType {
+	return &file_dona_v1_variant_proto_enumTypes[0]
+}
+
+func (x VariantStatus_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VariantStatus_Cause.Descriptor instead.
+func (VariantStatus_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_variant_proto_rawDescGZIP(), []int{1, 0}
+}
+
 type VariantStatus_State int32
 
 const (
@@ -69,11 +128,11 @@ func (x VariantStatus_State) String() string {
 }
 
 func (VariantStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_variant_proto_enumTypes[0].Descriptor()
+	return file_dona_v1_variant_proto_enumTypes[1].Descriptor()
 }
 
 func (VariantStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_variant_proto_enumTypes[0]
+	return &file_dona_v1_variant_proto_enumTypes[1]
 }
 
 func (x VariantStatus_State) Number() protoreflect.EnumNumber {
@@ -82,7 +141,7 @@ func (x VariantStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantStatus_State.Descriptor instead.
 func (VariantStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_variant_proto_rawDescGZIP(), []int{1, 0}
+	return file_dona_v1_variant_proto_rawDescGZIP(), []int{1, 1}
 }
 
 // The result of the latest attempt to release the variant. It does not change when a
@@ -126,11 +185,11 @@ func (x VariantStatus_Outcome) String() string {
 }
 
 func (VariantStatus_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_variant_proto_enumTypes[1].Descriptor()
+	return file_dona_v1_variant_proto_enumTypes[2].Descriptor()
 }
 
 func (VariantStatus_Outcome) Type() protoreflect.EnumType {
-	return &file_dona_v1_variant_proto_enumTypes[1]
+	return &file_dona_v1_variant_proto_enumTypes[2]
 }
 
 func (x VariantStatus_Outcome) Number() protoreflect.EnumNumber {
@@ -139,7 +198,7 @@ func (x VariantStatus_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantStatus_Outcome.Descriptor instead.
 func (VariantStatus_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_variant_proto_rawDescGZIP(), []int{1, 1}
+	return file_dona_v1_variant_proto_rawDescGZIP(), []int{1, 2}
 }
 
 type WatchVariantRequest struct {
@@ -205,9 +264,11 @@ type VariantStatus struct {
 	Automatic bool                   `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"` // the service has automatic rollouts
 	// The variant is retired or quarantined and another one serves in its place, so its
 	// instances can stop.
-	Stop          bool              `protobuf:"varint,8,opt,name=stop,proto3" json:"stop,omitempty"`
-	RetireUnix    int64             `protobuf:"varint,9,opt,name=retire_unix,json=retireUnix,proto3" json:"retire_unix,omitempty"`                                                     // STANDBY: the earliest time of its retirement; 0 = none is planned
-	Rejected      map[string]string `protobuf:"bytes,10,rep,name=rejected,proto3" json:"rejected,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // SyncVariants: why fields of CanaryControl were not applied, by field name
+	Stop          bool                `protobuf:"varint,8,opt,name=stop,proto3" json:"stop,omitempty"`
+	RetireUnix    int64               `protobuf:"varint,9,opt,name=retire_unix,json=retireUnix,proto3" json:"retire_unix,omitempty"`                                                     // STANDBY: the earliest time of its retirement; 0 = none is planned
+	Rejected      map[string]string   `protobuf:"bytes,10,rep,name=rejected,proto3" json:"rejected,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // SyncVariants: why fields of CanaryControl were not applied, by field name
+	Cause         VariantStatus_Cause `protobuf:"varint,11,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                                               // the fact that reason describes
+	Starting      bool                `protobuf:"varint,12,opt,name=starting,proto3" json:"starting,omitempty"`                                                                          // CAUSE_QUEUED and CAUSE_BLOCKED: an endpoint runs, but has not passed its health check yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +373,20 @@ func (x *VariantStatus) GetRejected() map[string]string {
 	return nil
 }
 
+func (x *VariantStatus) GetCause() VariantStatus_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return VariantStatus_CAUSE_UNSPECIFIED
+}
+
+func (x *VariantStatus) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
+}
+
 var File_dona_v1_variant_proto protoreflect.FileDescriptor
 
 const file_dona_v1_variant_proto_rawDesc = "" +
@@ -319,7 +394,7 @@ const file_dona_v1_variant_proto_rawDesc = "" +
 	"\x15dona/v1/variant.proto\x12\adona.v1\x1a\x15dona/v1/control.proto\"I\n" +
 	"\x13WatchVariantRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
-	"\avariant\x18\x02 \x01(\tR\avariant\"\xf8\x05\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\"\xd2\a\n" +
 	"\rVariantStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x122\n" +
@@ -332,10 +407,19 @@ const file_dona_v1_variant_proto_rawDesc = "" +
 	"\vretire_unix\x18\t \x01(\x03R\n" +
 	"retireUnix\x12@\n" +
 	"\brejected\x18\n" +
-	" \x03(\v2$.dona.v1.VariantStatus.RejectedEntryR\brejected\x1a;\n" +
+	" \x03(\v2$.dona.v1.VariantStatus.RejectedEntryR\brejected\x122\n" +
+	"\x05cause\x18\v \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\x12\x1a\n" +
+	"\bstarting\x18\f \x01(\bR\bstarting\x1a;\n" +
 	"\rRejectedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x87\x01\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vCAUSE_OTHER\x10\x01\x12\x10\n" +
+	"\fCAUSE_QUEUED\x10\x02\x12\x11\n" +
+	"\rCAUSE_BLOCKED\x10\x03\x12\x1c\n" +
+	"\x18CAUSE_CRASHED_AT_STARTUP\x10\x04\x12\x13\n" +
+	"\x0fCAUSE_WITHDRAWN\x10\x05\"\xa8\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x01\x12\x0e\n" +
@@ -368,28 +452,30 @@ func file_dona_v1_variant_proto_rawDescGZIP() []byte {
 	return file_dona_v1_variant_proto_rawDescData
 }
 
-var file_dona_v1_variant_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_dona_v1_variant_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_dona_v1_variant_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_dona_v1_variant_proto_goTypes = []any{
-	(VariantStatus_State)(0),    // 0: dona.v1.VariantStatus.State
-	(VariantStatus_Outcome)(0),  // 1: dona.v1.VariantStatus.Outcome
-	(*WatchVariantRequest)(nil), // 2: dona.v1.WatchVariantRequest
-	(*VariantStatus)(nil),       // 3: dona.v1.VariantStatus
-	nil,                         // 4: dona.v1.VariantStatus.RejectedEntry
-	(*RolloutStatus)(nil),       // 5: dona.v1.RolloutStatus
+	(VariantStatus_Cause)(0),    // 0: dona.v1.VariantStatus.Cause
+	(VariantStatus_State)(0),    // 1: dona.v1.VariantStatus.State
+	(VariantStatus_Outcome)(0),  // 2: dona.v1.VariantStatus.Outcome
+	(*WatchVariantRequest)(nil), // 3: dona.v1.WatchVariantRequest
+	(*VariantStatus)(nil),       // 4: dona.v1.VariantStatus
+	nil,                         // 5: dona.v1.VariantStatus.RejectedEntry
+	(*RolloutStatus)(nil),       // 6: dona.v1.RolloutStatus
 }
 var file_dona_v1_variant_proto_depIdxs = []int32{
-	0, // 0: dona.v1.VariantStatus.state:type_name -> dona.v1.VariantStatus.State
-	1, // 1: dona.v1.VariantStatus.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	5, // 2: dona.v1.VariantStatus.rollout:type_name -> dona.v1.RolloutStatus
-	4, // 3: dona.v1.VariantStatus.rejected:type_name -> dona.v1.VariantStatus.RejectedEntry
-	2, // 4: dona.v1.Variants.WatchVariant:input_type -> dona.v1.WatchVariantRequest
-	3, // 5: dona.v1.Variants.WatchVariant:output_type -> dona.v1.VariantStatus
-	5, // [5:6] is the sub-list for method output_type
-	4, // [4:5] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	1, // 0: dona.v1.VariantStatus.state:type_name -> dona.v1.VariantStatus.State
+	2, // 1: dona.v1.VariantStatus.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	6, // 2: dona.v1.VariantStatus.rollout:type_name -> dona.v1.RolloutStatus
+	5, // 3: dona.v1.VariantStatus.rejected:type_name -> dona.v1.VariantStatus.RejectedEntry
+	0, // 4: dona.v1.VariantStatus.cause:type_name -> dona.v1.VariantStatus.Cause
+	3, // 5: dona.v1.Variants.WatchVariant:input_type -> dona.v1.WatchVariantRequest
+	4, // 6: dona.v1.Variants.WatchVariant:output_type -> dona.v1.VariantStatus
+	6, // [6:7] is the sub-list for method output_type
+	5, // [5:6] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_variant_proto_init() }
@@ -403,7 +489,7 @@ func file_dona_v1_variant_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_variant_proto_rawDesc), len(file_dona_v1_variant_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   1,

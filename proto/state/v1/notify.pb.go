@@ -180,10 +180,13 @@ type AnnouncedAlarm struct {
 	RaisedMs int64                  `protobuf:"varint,3,opt,name=raised_ms,json=raisedMs,proto3" json:"raised_ms,omitempty"` // store clock
 	SeenMs   int64                  `protobuf:"varint,4,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`       // when any host last confirmed it
 	// For the incident of a release:
-	Topics        []string                `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`                                  // hashes of those that were announced
-	Headline      string                  `protobuf:"bytes,6,opt,name=headline,proto3" json:"headline,omitempty"`                              // as last announced
-	Level         v1.ReleaseSummary_Level `protobuf:"varint,7,opt,name=level,proto3,enum=dona.v1.ReleaseSummary_Level" json:"level,omitempty"` // likewise
-	AnnouncedMs   int64                   `protobuf:"varint,8,opt,name=announced_ms,json=announcedMs,proto3" json:"announced_ms,omitempty"`    // store clock
+	Topics      []string                `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`                                  // hashes of those that were announced
+	Headline    string                  `protobuf:"bytes,6,opt,name=headline,proto3" json:"headline,omitempty"`                              // as last announced
+	Level       v1.ReleaseSummary_Level `protobuf:"varint,7,opt,name=level,proto3,enum=dona.v1.ReleaseSummary_Level" json:"level,omitempty"` // likewise
+	AnnouncedMs int64                   `protobuf:"varint,8,opt,name=announced_ms,json=announcedMs,proto3" json:"announced_ms,omitempty"`    // store clock
+	// Hosts up to 0.8.0 write neither of these.
+	Identity      string `protobuf:"bytes,9,opt,name=identity,proto3" json:"identity,omitempty"` // a hash that stays the same while the alarm lasts, whatever its text
+	Service       string `protobuf:"bytes,10,opt,name=service,proto3" json:"service,omitempty"`  // empty if it is not about one service
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -274,6 +277,20 @@ func (x *AnnouncedAlarm) GetAnnouncedMs() int64 {
 	return 0
 }
 
+func (x *AnnouncedAlarm) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *AnnouncedAlarm) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
 var File_state_v1_notify_proto protoreflect.FileDescriptor
 
 const file_state_v1_notify_proto_rawDesc = "" +
@@ -293,7 +310,7 @@ const file_state_v1_notify_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x18.state.v1.AnnouncedAlarmR\x05value:\x028\x01\x1a:\n" +
 	"\fNoticesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xfe\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb4\x02\n" +
 	"\x0eAnnouncedAlarm\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1b\n" +
@@ -302,7 +319,10 @@ const file_state_v1_notify_proto_rawDesc = "" +
 	"\x06topics\x18\x05 \x03(\tR\x06topics\x12\x1a\n" +
 	"\bheadline\x18\x06 \x01(\tR\bheadline\x123\n" +
 	"\x05level\x18\a \x01(\x0e2\x1d.dona.v1.ReleaseSummary.LevelR\x05level\x12!\n" +
-	"\fannounced_ms\x18\b \x01(\x03R\vannouncedMsB\x95\x01\n" +
+	"\fannounced_ms\x18\b \x01(\x03R\vannouncedMs\x12\x1a\n" +
+	"\bidentity\x18\t \x01(\tR\bidentity\x12\x18\n" +
+	"\aservice\x18\n" +
+	" \x01(\tR\aserviceB\x95\x01\n" +
 	"\fcom.state.v1B\vNotifyProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (

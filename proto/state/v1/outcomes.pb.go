@@ -654,6 +654,7 @@ type Concern struct {
 	EndedUnix     int64                  `protobuf:"varint,20,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`          // the latest failure, once no further one is expected; otherwise 0
 	Excuse        string                 `protobuf:"bytes,21,opt,name=excuse,proto3" json:"excuse,omitempty"`                                  // a sentence with a likely harmless cause; empty if there is none
 	Recovered     bool                   `protobuf:"varint,22,opt,name=recovered,proto3" json:"recovered,omitempty"`                           // a request has worked since the latest failure
+	GoBack        *string                `protobuf:"bytes,23,opt,name=go_back,json=goBack,proto3,oneof" json:"go_back,omitempty"`              // the variant that the warning advises returning to; hosts up to 0.8.0 write none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -840,6 +841,13 @@ func (x *Concern) GetRecovered() bool {
 		return x.Recovered
 	}
 	return false
+}
+
+func (x *Concern) GetGoBack() string {
+	if x != nil && x.GoBack != nil {
+		return *x.GoBack
+	}
+	return ""
 }
 
 // An automatic rollback from a bake, after which the old version is evaluated in turn.
@@ -1170,7 +1178,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\rtrial_variant\x18\x04 \x01(\tR\ftrialVariant\x12-\n" +
 	"\bconcerns\x18\x05 \x03(\v2\x11.state.v1.ConcernR\bconcerns\x127\n" +
 	"\x18shared_outage_since_unix\x18\x06 \x01(\x03R\x15sharedOutageSinceUnix\x12,\n" +
-	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\xa0\x06\n" +
+	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\xca\x06\n" +
 	"\aConcern\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.state.v1.Concern.KindR\x04kind\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\x12\x18\n" +
@@ -1197,7 +1205,8 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\n" +
 	"ended_unix\x18\x14 \x01(\x03R\tendedUnix\x12\x16\n" +
 	"\x06excuse\x18\x15 \x01(\tR\x06excuse\x12\x1c\n" +
-	"\trecovered\x18\x16 \x01(\bR\trecovered\"\x9a\x01\n" +
+	"\trecovered\x18\x16 \x01(\bR\trecovered\x12\x1c\n" +
+	"\ago_back\x18\x17 \x01(\tH\x00R\x06goBack\x88\x01\x01\"\x9a\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -1207,7 +1216,9 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x13KIND_UNCAUGHT_ERROR\x10\x03\x12\x17\n" +
 	"\x13KIND_CHECK_BREACHED\x10\x04\x12\x1b\n" +
 	"\x17KIND_CHECK_WITHOUT_DATA\x10\x05\x12\r\n" +
-	"\tKIND_TEST\x10\x06\"\xf8\x01\n" +
+	"\tKIND_TEST\x10\x06B\n" +
+	"\n" +
+	"\b_go_back\"\xf8\x01\n" +
 	"\fBakeRollback\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1a\n" +
@@ -1304,6 +1315,7 @@ func file_state_v1_outcomes_proto_init() {
 		return
 	}
 	file_state_v1_comparison_proto_init()
+	file_state_v1_outcomes_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -89,6 +89,7 @@ type Rollout struct {
 	AfterPromotionResults []*v1.AnalysisResult     `protobuf:"bytes,67,rep,name=after_promotion_results,json=afterPromotionResults,proto3" json:"after_promotion_results,omitempty"` // their last results
 	ByOperator            bool                     `protobuf:"varint,68,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"`                                   // a command caused its latest transition, or its deferred rollback or abort
 	SharedFault           bool                     `protobuf:"varint,69,opt,name=shared_fault,json=sharedFault,proto3" json:"shared_fault,omitempty"`                                // compare gate: at the last tick, it waited because stable has the symptom too
+	Cause                 *RolloutCause            `protobuf:"bytes,70,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -564,6 +565,75 @@ func (x *Rollout) GetSharedFault() bool {
 	return false
 }
 
+func (x *Rollout) GetCause() *RolloutCause {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+// The facts of Rollout.reason. A host up to 0.8.0 preserves this message when it replaces the
+// reason, so it is valid only while the checksum matches.
+type RolloutCause struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         v1.RolloutStatus_Cause `protobuf:"varint,1,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`
+	BreachedCheck string                 `protobuf:"bytes,2,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"`
+	ReasonCrc32   uint32                 `protobuf:"fixed32,3,opt,name=reason_crc32,json=reasonCrc32,proto3" json:"reason_crc32,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RolloutCause) Reset() {
+	*x = RolloutCause{}
+	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutCause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutCause) ProtoMessage() {}
+
+func (x *RolloutCause) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutCause.ProtoReflect.Descriptor instead.
+func (*RolloutCause) Descriptor() ([]byte, []int) {
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RolloutCause) GetCause() v1.RolloutStatus_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return v1.RolloutStatus_Cause(0)
+}
+
+func (x *RolloutCause) GetBreachedCheck() string {
+	if x != nil {
+		return x.BreachedCheck
+	}
+	return ""
+}
+
+func (x *RolloutCause) GetReasonCrc32() uint32 {
+	if x != nil {
+		return x.ReasonCrc32
+	}
+	return 0
+}
+
 // While both variants do worse than stable did before the rollout, the canary is paused to find
 // out whether it is the cause.
 type CanaryPause struct {
@@ -580,7 +650,7 @@ type CanaryPause struct {
 
 func (x *CanaryPause) Reset() {
 	*x = CanaryPause{}
-	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	mi := &file_state_v1_rollout_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +662,7 @@ func (x *CanaryPause) String() string {
 func (*CanaryPause) ProtoMessage() {}
 
 func (x *CanaryPause) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[1]
+	mi := &file_state_v1_rollout_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +675,7 @@ func (x *CanaryPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanaryPause.ProtoReflect.Descriptor instead.
 func (*CanaryPause) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CanaryPause) GetSymptom() string {
@@ -660,7 +730,7 @@ type QueryFailures struct {
 
 func (x *QueryFailures) Reset() {
 	*x = QueryFailures{}
-	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	mi := &file_state_v1_rollout_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -672,7 +742,7 @@ func (x *QueryFailures) String() string {
 func (*QueryFailures) ProtoMessage() {}
 
 func (x *QueryFailures) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[2]
+	mi := &file_state_v1_rollout_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -685,7 +755,7 @@ func (x *QueryFailures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryFailures.ProtoReflect.Descriptor instead.
 func (*QueryFailures) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QueryFailures) GetCount() uint32 {
@@ -712,7 +782,7 @@ type OpenReports struct {
 
 func (x *OpenReports) Reset() {
 	*x = OpenReports{}
-	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	mi := &file_state_v1_rollout_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +794,7 @@ func (x *OpenReports) String() string {
 func (*OpenReports) ProtoMessage() {}
 
 func (x *OpenReports) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[3]
+	mi := &file_state_v1_rollout_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +807,7 @@ func (x *OpenReports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReports.ProtoReflect.Descriptor instead.
 func (*OpenReports) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OpenReports) GetReports() []*OpenReport {
@@ -758,7 +828,7 @@ type OpenReport struct {
 
 func (x *OpenReport) Reset() {
 	*x = OpenReport{}
-	mi := &file_state_v1_rollout_proto_msgTypes[4]
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +840,7 @@ func (x *OpenReport) String() string {
 func (*OpenReport) ProtoMessage() {}
 
 func (x *OpenReport) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[4]
+	mi := &file_state_v1_rollout_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +853,7 @@ func (x *OpenReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReport.ProtoReflect.Descriptor instead.
 func (*OpenReport) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OpenReport) GetReporter() string {
@@ -829,7 +899,7 @@ type StepCounts struct {
 
 func (x *StepCounts) Reset() {
 	*x = StepCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +911,7 @@ func (x *StepCounts) String() string {
 func (*StepCounts) ProtoMessage() {}
 
 func (x *StepCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[5]
+	mi := &file_state_v1_rollout_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +924,7 @@ func (x *StepCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCounts.ProtoReflect.Descriptor instead.
 func (*StepCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StepCounts) GetRolloutId() string {
@@ -955,7 +1025,7 @@ type RouteCounts struct {
 
 func (x *RouteCounts) Reset() {
 	*x = RouteCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1037,7 @@ func (x *RouteCounts) String() string {
 func (*RouteCounts) ProtoMessage() {}
 
 func (x *RouteCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[6]
+	mi := &file_state_v1_rollout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1050,7 @@ func (x *RouteCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteCounts.ProtoReflect.Descriptor instead.
 func (*RouteCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RouteCounts) GetName() string {
@@ -1030,7 +1100,7 @@ type VariantCounts struct {
 
 func (x *VariantCounts) Reset() {
 	*x = VariantCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1112,7 @@ func (x *VariantCounts) String() string {
 func (*VariantCounts) ProtoMessage() {}
 
 func (x *VariantCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[7]
+	mi := &file_state_v1_rollout_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1125,7 @@ func (x *VariantCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantCounts.ProtoReflect.Descriptor instead.
 func (*VariantCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VariantCounts) GetCanaryRequests() uint64 {
@@ -1101,7 +1171,7 @@ type CallerCounts struct {
 
 func (x *CallerCounts) Reset() {
 	*x = CallerCounts{}
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1183,7 @@ func (x *CallerCounts) String() string {
 func (*CallerCounts) ProtoMessage() {}
 
 func (x *CallerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[8]
+	mi := &file_state_v1_rollout_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1196,7 @@ func (x *CallerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerCounts.ProtoReflect.Descriptor instead.
 func (*CallerCounts) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CallerCounts) GetCaller() string {
@@ -1184,7 +1254,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1266,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[9]
+	mi := &file_state_v1_rollout_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1279,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Window) GetBuckets() []*Bucket {
@@ -1257,7 +1327,7 @@ type Observation struct {
 
 func (x *Observation) Reset() {
 	*x = Observation{}
-	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	mi := &file_state_v1_rollout_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1339,7 @@ func (x *Observation) String() string {
 func (*Observation) ProtoMessage() {}
 
 func (x *Observation) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[10]
+	mi := &file_state_v1_rollout_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1352,7 @@ func (x *Observation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observation.ProtoReflect.Descriptor instead.
 func (*Observation) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Observation) GetSecond() int64 {
@@ -1351,7 +1421,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_state_v1_rollout_proto_msgTypes[11]
+	mi := &file_state_v1_rollout_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1363,7 +1433,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[11]
+	mi := &file_state_v1_rollout_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1376,7 +1446,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Bucket) GetSecond() int64 {
@@ -1407,7 +1477,7 @@ type Histogram struct {
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_state_v1_rollout_proto_msgTypes[12]
+	mi := &file_state_v1_rollout_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1489,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[12]
+	mi := &file_state_v1_rollout_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1502,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Histogram) GetRequests() uint64 {
@@ -1495,7 +1565,7 @@ type QueryRun struct {
 
 func (x *QueryRun) Reset() {
 	*x = QueryRun{}
-	mi := &file_state_v1_rollout_proto_msgTypes[13]
+	mi := &file_state_v1_rollout_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1577,7 @@ func (x *QueryRun) String() string {
 func (*QueryRun) ProtoMessage() {}
 
 func (x *QueryRun) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[13]
+	mi := &file_state_v1_rollout_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1590,7 @@ func (x *QueryRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRun.ProtoReflect.Descriptor instead.
 func (*QueryRun) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *QueryRun) GetRolloutId() string {
@@ -1603,7 +1673,7 @@ type QueryResult struct {
 
 func (x *QueryResult) Reset() {
 	*x = QueryResult{}
-	mi := &file_state_v1_rollout_proto_msgTypes[14]
+	mi := &file_state_v1_rollout_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1685,7 @@ func (x *QueryResult) String() string {
 func (*QueryResult) ProtoMessage() {}
 
 func (x *QueryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[14]
+	mi := &file_state_v1_rollout_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1698,7 @@ func (x *QueryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResult.ProtoReflect.Descriptor instead.
 func (*QueryResult) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QueryResult) GetHostId() string {
@@ -1759,7 +1829,7 @@ type StandbyTrial struct {
 
 func (x *StandbyTrial) Reset() {
 	*x = StandbyTrial{}
-	mi := &file_state_v1_rollout_proto_msgTypes[15]
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1771,7 +1841,7 @@ func (x *StandbyTrial) String() string {
 func (*StandbyTrial) ProtoMessage() {}
 
 func (x *StandbyTrial) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[15]
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1784,7 +1854,7 @@ func (x *StandbyTrial) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTrial.ProtoReflect.Descriptor instead.
 func (*StandbyTrial) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StandbyTrial) GetRolloutId() string {
@@ -1842,7 +1912,7 @@ type BakeCalls struct {
 
 func (x *BakeCalls) Reset() {
 	*x = BakeCalls{}
-	mi := &file_state_v1_rollout_proto_msgTypes[16]
+	mi := &file_state_v1_rollout_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1854,7 +1924,7 @@ func (x *BakeCalls) String() string {
 func (*BakeCalls) ProtoMessage() {}
 
 func (x *BakeCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[16]
+	mi := &file_state_v1_rollout_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1867,7 +1937,7 @@ func (x *BakeCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeCalls.ProtoReflect.Descriptor instead.
 func (*BakeCalls) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BakeCalls) GetEnabled() bool {
@@ -1914,7 +1984,7 @@ type UsedPage struct {
 
 func (x *UsedPage) Reset() {
 	*x = UsedPage{}
-	mi := &file_state_v1_rollout_proto_msgTypes[17]
+	mi := &file_state_v1_rollout_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1926,7 +1996,7 @@ func (x *UsedPage) String() string {
 func (*UsedPage) ProtoMessage() {}
 
 func (x *UsedPage) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[17]
+	mi := &file_state_v1_rollout_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1939,7 +2009,7 @@ func (x *UsedPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedPage.ProtoReflect.Descriptor instead.
 func (*UsedPage) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UsedPage) GetRoute() uint32 {
@@ -2014,7 +2084,7 @@ type BakeEvidence struct {
 
 func (x *BakeEvidence) Reset() {
 	*x = BakeEvidence{}
-	mi := &file_state_v1_rollout_proto_msgTypes[18]
+	mi := &file_state_v1_rollout_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2096,7 @@ func (x *BakeEvidence) String() string {
 func (*BakeEvidence) ProtoMessage() {}
 
 func (x *BakeEvidence) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[18]
+	mi := &file_state_v1_rollout_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2109,7 @@ func (x *BakeEvidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeEvidence.ProtoReflect.Descriptor instead.
 func (*BakeEvidence) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BakeEvidence) GetSettings() *v1.BakeSettings {
@@ -2146,7 +2216,7 @@ type PairRun struct {
 
 func (x *PairRun) Reset() {
 	*x = PairRun{}
-	mi := &file_state_v1_rollout_proto_msgTypes[19]
+	mi := &file_state_v1_rollout_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2228,7 @@ func (x *PairRun) String() string {
 func (*PairRun) ProtoMessage() {}
 
 func (x *PairRun) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[19]
+	mi := &file_state_v1_rollout_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2241,7 @@ func (x *PairRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PairRun.ProtoReflect.Descriptor instead.
 func (*PairRun) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PairRun) GetPairs() *v1.RouteOpinions {
@@ -2222,7 +2292,7 @@ type RouteTurns struct {
 
 func (x *RouteTurns) Reset() {
 	*x = RouteTurns{}
-	mi := &file_state_v1_rollout_proto_msgTypes[20]
+	mi := &file_state_v1_rollout_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2304,7 @@ func (x *RouteTurns) String() string {
 func (*RouteTurns) ProtoMessage() {}
 
 func (x *RouteTurns) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[20]
+	mi := &file_state_v1_rollout_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2317,7 @@ func (x *RouteTurns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTurns.ProtoReflect.Descriptor instead.
 func (*RouteTurns) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RouteTurns) GetRoute() uint32 {
@@ -2338,7 +2408,7 @@ type StandbyTrial_Calls struct {
 
 func (x *StandbyTrial_Calls) Reset() {
 	*x = StandbyTrial_Calls{}
-	mi := &file_state_v1_rollout_proto_msgTypes[21]
+	mi := &file_state_v1_rollout_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2350,7 +2420,7 @@ func (x *StandbyTrial_Calls) String() string {
 func (*StandbyTrial_Calls) ProtoMessage() {}
 
 func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[21]
+	mi := &file_state_v1_rollout_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2363,7 +2433,7 @@ func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyTrial_Calls.ProtoReflect.Descriptor instead.
 func (*StandbyTrial_Calls) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{15, 0}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *StandbyTrial_Calls) GetTotal() uint64 {
@@ -2391,7 +2461,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\x95\x14\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xc3\x14\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2470,7 +2540,12 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x17after_promotion_results\x18C \x03(\v2\x17.dona.v1.AnalysisResultR\x15afterPromotionResults\x12\x1f\n" +
 	"\vby_operator\x18D \x01(\bR\n" +
 	"byOperator\x12!\n" +
-	"\fshared_fault\x18E \x01(\bR\vsharedFault\"\xbc\x01\n" +
+	"\fshared_fault\x18E \x01(\bR\vsharedFault\x12,\n" +
+	"\x05cause\x18F \x01(\v2\x16.state.v1.RolloutCauseR\x05cause\"\x8c\x01\n" +
+	"\fRolloutCause\x122\n" +
+	"\x05cause\x18\x01 \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
+	"\x0ebreached_check\x18\x02 \x01(\tR\rbreachedCheck\x12!\n" +
+	"\freason_crc32\x18\x03 \x01(\aR\vreasonCrc32\"\xbc\x01\n" +
 	"\vCanaryPause\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12!\n" +
@@ -2666,92 +2741,96 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                 // 0: state.v1.Rollout
-	(*CanaryPause)(nil),             // 1: state.v1.CanaryPause
-	(*QueryFailures)(nil),           // 2: state.v1.QueryFailures
-	(*OpenReports)(nil),             // 3: state.v1.OpenReports
-	(*OpenReport)(nil),              // 4: state.v1.OpenReport
-	(*StepCounts)(nil),              // 5: state.v1.StepCounts
-	(*RouteCounts)(nil),             // 6: state.v1.RouteCounts
-	(*VariantCounts)(nil),           // 7: state.v1.VariantCounts
-	(*CallerCounts)(nil),            // 8: state.v1.CallerCounts
-	(*Window)(nil),                  // 9: state.v1.Window
-	(*Observation)(nil),             // 10: state.v1.Observation
-	(*Bucket)(nil),                  // 11: state.v1.Bucket
-	(*Histogram)(nil),               // 12: state.v1.Histogram
-	(*QueryRun)(nil),                // 13: state.v1.QueryRun
-	(*QueryResult)(nil),             // 14: state.v1.QueryResult
-	(*StandbyTrial)(nil),            // 15: state.v1.StandbyTrial
-	(*BakeCalls)(nil),               // 16: state.v1.BakeCalls
-	(*UsedPage)(nil),                // 17: state.v1.UsedPage
-	(*BakeEvidence)(nil),            // 18: state.v1.BakeEvidence
-	(*PairRun)(nil),                 // 19: state.v1.PairRun
-	(*RouteTurns)(nil),              // 20: state.v1.RouteTurns
-	(*StandbyTrial_Calls)(nil),      // 21: state.v1.StandbyTrial.Calls
-	(*v1.StartRolloutRequest)(nil),  // 22: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),     // 23: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),       // 24: dona.v1.AnalysisResult
-	(*CohortDraw)(nil),              // 25: state.v1.CohortDraw
-	(*v1.AfterPromotionStatus)(nil), // 26: dona.v1.AfterPromotionStatus
-	(*v1.OpenCalls)(nil),            // 27: dona.v1.OpenCalls
-	(v1.Verdict)(0),                 // 28: dona.v1.Verdict
-	(*v11.ValueRange)(nil),          // 29: plugin.v1.ValueRange
-	(*v1.BakeSettings)(nil),         // 30: dona.v1.BakeSettings
-	(*ComparisonState)(nil),         // 31: state.v1.ComparisonState
-	(*v1.RouteOpinions)(nil),        // 32: dona.v1.RouteOpinions
+	(*RolloutCause)(nil),            // 1: state.v1.RolloutCause
+	(*CanaryPause)(nil),             // 2: state.v1.CanaryPause
+	(*QueryFailures)(nil),           // 3: state.v1.QueryFailures
+	(*OpenReports)(nil),             // 4: state.v1.OpenReports
+	(*OpenReport)(nil),              // 5: state.v1.OpenReport
+	(*StepCounts)(nil),              // 6: state.v1.StepCounts
+	(*RouteCounts)(nil),             // 7: state.v1.RouteCounts
+	(*VariantCounts)(nil),           // 8: state.v1.VariantCounts
+	(*CallerCounts)(nil),            // 9: state.v1.CallerCounts
+	(*Window)(nil),                  // 10: state.v1.Window
+	(*Observation)(nil),             // 11: state.v1.Observation
+	(*Bucket)(nil),                  // 12: state.v1.Bucket
+	(*Histogram)(nil),               // 13: state.v1.Histogram
+	(*QueryRun)(nil),                // 14: state.v1.QueryRun
+	(*QueryResult)(nil),             // 15: state.v1.QueryResult
+	(*StandbyTrial)(nil),            // 16: state.v1.StandbyTrial
+	(*BakeCalls)(nil),               // 17: state.v1.BakeCalls
+	(*UsedPage)(nil),                // 18: state.v1.UsedPage
+	(*BakeEvidence)(nil),            // 19: state.v1.BakeEvidence
+	(*PairRun)(nil),                 // 20: state.v1.PairRun
+	(*RouteTurns)(nil),              // 21: state.v1.RouteTurns
+	(*StandbyTrial_Calls)(nil),      // 22: state.v1.StandbyTrial.Calls
+	(*v1.StartRolloutRequest)(nil),  // 23: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),     // 24: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),       // 25: dona.v1.AnalysisResult
+	(*CohortDraw)(nil),              // 26: state.v1.CohortDraw
+	(*v1.AfterPromotionStatus)(nil), // 27: dona.v1.AfterPromotionStatus
+	(v1.RolloutStatus_Cause)(0),     // 28: dona.v1.RolloutStatus.Cause
+	(*v1.OpenCalls)(nil),            // 29: dona.v1.OpenCalls
+	(v1.Verdict)(0),                 // 30: dona.v1.Verdict
+	(*v11.ValueRange)(nil),          // 31: plugin.v1.ValueRange
+	(*v1.BakeSettings)(nil),         // 32: dona.v1.BakeSettings
+	(*ComparisonState)(nil),         // 33: state.v1.ComparisonState
+	(*v1.RouteOpinions)(nil),        // 34: dona.v1.RouteOpinions
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	22, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	23, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	23, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	24, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	23, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
-	2,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	24, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	23, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	24, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	24, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	25, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	24, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	3,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
+	25, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
-	25, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
-	12, // 9: state.v1.Rollout.usual:type_name -> state.v1.Histogram
-	1,  // 10: state.v1.Rollout.pause:type_name -> state.v1.CanaryPause
-	26, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	24, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
-	4,  // 13: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	27, // 14: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
-	12, // 15: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
-	12, // 16: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
-	12, // 17: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
-	12, // 18: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
-	12, // 19: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
-	8,  // 20: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
-	6,  // 21: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	7,  // 22: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	7,  // 23: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	11, // 24: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	12, // 25: state.v1.Window.earlier:type_name -> state.v1.Histogram
-	10, // 26: state.v1.Window.observations:type_name -> state.v1.Observation
-	12, // 27: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	14, // 28: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	28, // 29: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	29, // 30: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	21, // 31: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
-	21, // 32: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
-	17, // 33: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
-	18, // 34: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
-	30, // 35: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
-	22, // 36: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
-	17, // 37: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
-	17, // 38: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
-	31, // 39: state.v1.BakeEvidence.comparison:type_name -> state.v1.ComparisonState
-	19, // 40: state.v1.BakeEvidence.pairs:type_name -> state.v1.PairRun
-	20, // 41: state.v1.BakeEvidence.turns:type_name -> state.v1.RouteTurns
-	15, // 42: state.v1.BakeEvidence.rates:type_name -> state.v1.StandbyTrial
-	32, // 43: state.v1.PairRun.pairs:type_name -> dona.v1.RouteOpinions
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	26, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
+	13, // 9: state.v1.Rollout.usual:type_name -> state.v1.Histogram
+	2,  // 10: state.v1.Rollout.pause:type_name -> state.v1.CanaryPause
+	27, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	25, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
+	1,  // 13: state.v1.Rollout.cause:type_name -> state.v1.RolloutCause
+	28, // 14: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
+	5,  // 15: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
+	29, // 16: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	13, // 17: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
+	13, // 18: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
+	13, // 19: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
+	13, // 20: state.v1.StepCounts.late_stable:type_name -> state.v1.Histogram
+	13, // 21: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
+	9,  // 22: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
+	7,  // 23: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
+	8,  // 24: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	8,  // 25: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	12, // 26: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	13, // 27: state.v1.Window.earlier:type_name -> state.v1.Histogram
+	11, // 28: state.v1.Window.observations:type_name -> state.v1.Observation
+	13, // 29: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	15, // 30: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	30, // 31: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	31, // 32: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	22, // 33: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
+	22, // 34: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
+	18, // 35: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	19, // 36: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	32, // 37: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	23, // 38: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	18, // 39: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	18, // 40: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	33, // 41: state.v1.BakeEvidence.comparison:type_name -> state.v1.ComparisonState
+	20, // 42: state.v1.BakeEvidence.pairs:type_name -> state.v1.PairRun
+	21, // 43: state.v1.BakeEvidence.turns:type_name -> state.v1.RouteTurns
+	16, // 44: state.v1.BakeEvidence.rates:type_name -> state.v1.StandbyTrial
+	34, // 45: state.v1.PairRun.pairs:type_name -> dona.v1.RouteOpinions
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -2766,7 +2845,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1597,6 +1597,7 @@ type VariantRecord struct {
 	Usual              *Histogram               `protobuf:"bytes,19,opt,name=usual,proto3" json:"usual,omitempty"`                                                // a standby: its successor's calls before the promotion
 	FailingSymptom     string                   `protobuf:"bytes,20,opt,name=failing_symptom,json=failingSymptom,proto3" json:"failing_symptom,omitempty"`        // with failing_successor: describes a symptom other than failures
 	FailuresAccepted   bool                     `protobuf:"varint,21,opt,name=failures_accepted,json=failuresAccepted,proto3" json:"failures_accepted,omitempty"` // with failing_successor: the failures of a route are intended, and others have their own warning
+	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`              // of reason, after an abort; hosts up to 0.8.0 write none
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1776,6 +1777,13 @@ func (x *VariantRecord) GetFailuresAccepted() bool {
 		return x.FailuresAccepted
 	}
 	return false
+}
+
+func (x *VariantRecord) GetCause() v1.VariantStatus_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return v1.VariantStatus_Cause(0)
 }
 
 // svc/<service>/flag/<key>; index svc/<service>/flag.
@@ -2806,7 +2814,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bown_gate\x18\n" +
 	" \x01(\bR\aownGate\x12\x18\n" +
 	"\auntried\x18\v \x01(\rR\auntried\x12'\n" +
-	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\xd0\x06\n" +
+	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\x84\a\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2831,7 +2839,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05gated\x18\x12 \x01(\bR\x05gated\x12)\n" +
 	"\x05usual\x18\x13 \x01(\v2\x13.state.v1.HistogramR\x05usual\x12'\n" +
 	"\x0ffailing_symptom\x18\x14 \x01(\tR\x0efailingSymptom\x12+\n" +
-	"\x11failures_accepted\x18\x15 \x01(\bR\x10failuresAccepted\"X\n" +
+	"\x11failures_accepted\x18\x15 \x01(\bR\x10failuresAccepted\x122\n" +
+	"\x05cause\x18\x16 \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
@@ -2981,15 +2990,16 @@ var file_state_v1_service_proto_goTypes = []any{
 	(v1.VariantStatus_Outcome)(0),  // 44: dona.v1.VariantStatus.Outcome
 	(*Leftovers)(nil),              // 45: state.v1.Leftovers
 	(*Histogram)(nil),              // 46: state.v1.Histogram
-	(*v1.FlagRule)(nil),            // 47: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 48: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 49: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 50: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 51: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 52: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 53: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 54: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 55: dona.v1.SyncVariantsRequest
+	(v1.VariantStatus_Cause)(0),    // 47: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 48: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 49: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 50: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 51: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 52: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 53: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 54: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 55: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 56: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
@@ -3018,28 +3028,29 @@ var file_state_v1_service_proto_depIdxs = []int32{
 	44, // 23: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
 	45, // 24: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
 	46, // 25: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	47, // 26: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	48, // 27: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	21, // 28: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	21, // 29: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	47, // 30: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	48, // 31: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	49, // 32: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	24, // 33: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	50, // 34: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	51, // 35: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	52, // 36: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	53, // 37: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	54, // 38: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	35, // 39: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	30, // 40: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	36, // 41: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	55, // 42: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	47, // 26: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	48, // 27: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	49, // 28: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	21, // 29: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	21, // 30: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	48, // 31: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	49, // 32: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	50, // 33: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	24, // 34: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	51, // 35: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	52, // 36: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	53, // 37: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	54, // 38: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	55, // 39: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	35, // 40: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	30, // 41: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	36, // 42: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	56, // 43: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
