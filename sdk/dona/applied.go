@@ -31,6 +31,7 @@ func (s *Service) apply(program *decide.Program) {
 	}
 	s.calls.Update(ids, program.Withdrawn, s.held.snapshot.Config().GetPreview().GetVariant())
 	s.calls.SetBoundaries(s.held.snapshot.Config().GetBoundaries())
+	s.calls.Returns.Update(program)
 	s.outliers.retain(program)
 	st := &state{program: program, trial: standbyOnTrial(s.held.snapshot.Config())}
 	s.routeBy(st)

@@ -75,6 +75,7 @@ func (a *attempt) recycle() {
 func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.Response, retry bool, err error) {
 	a.purpose = a.hop.purpose
 	out := a.outgoing(body)
+	a.hop.service.renewConnections(base, a.pick.Endpoint.Address)
 	a.hop.service.calls.Begin(&a.call)
 	if resp, err = base.RoundTrip(out); err == nil {
 		a.hop.service.calls.Protocols.Responded(a.call.Duplex)

@@ -20,7 +20,7 @@ type ingressUpstream struct {
 }
 
 func (i *Ingress) newUpstream(service string) *ingressUpstream {
-	base := i.config.Transport
+	base := supplied(i.config.Transport)
 	u := &ingressUpstream{service: i.client.Service(service), scheme: "http", http1: base, http2: base, preferHTTP2: i.config.HTTP2}
 	if base != nil {
 		return u
@@ -39,12 +39,16 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 	}
 	u.http1 = newReusePolicy(max(cmp.Or(i.config.IdleTimeout, defaultIdleTimeout), 0), newPool)
 
-	http2 := ingressTransport(config, defaultIdleTimeout)
+	u.http2 = newHTTP2Pools(func(idle time.Duration) http.RoundTripper { return ingressHTTP2(config, idle) })
+	return u
+}
+
+func ingressHTTP2(config *tls.Config, idleTimeout time.Duration) *http.Transport {
+	http2 := ingressTransport(config, idleTimeout)
 	http2.DialContext, http2.Protocols = (&net.Dialer{Timeout: connectTimeout}).DialContext, &http.Protocols{}
 	http2.Protocols.SetHTTP2(config != nil)
 	http2.Protocols.SetUnencryptedHTTP2(config == nil)
-	u.http2 = http2
-	return u
+	return http2
 }
 
 func ingressTransport(config *tls.Config, idleTimeout time.Duration) *http.Transport {

@@ -93,6 +93,11 @@ func (s *Service) noteFailure(p *decide.Program, index int32) {
 	load.SetEjected(true)
 	s.client.opts.log.Warn("endpoint ejected after consecutive failures", "service", s.name, "endpoint", e.id, "duration", e.duration)
 	time.AfterFunc(e.duration, func() {
+		// Without a host, certificates may have expired, so that only the old connections work.
+		if !s.current.Load().stale {
+			s.calls.Returns.Add(endpoint.Address)
+			s.tell()
+		}
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		e.active = false

@@ -41,7 +41,7 @@ func (c *Client) Transport(config TransportConfig) http.RoundTripper {
 	if config.Request == nil {
 		config.Request = func(r *http.Request) Request { return FromContext(r.Context()) }
 	}
-	t := &transport{client: c, config: config, plain: config.Base}
+	t := &transport{client: c, config: config, plain: supplied(config.Base)}
 	if t.plain == nil {
 		t.plain = newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return direct(idle) })
 	}
@@ -80,7 +80,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func (t *transport) newHTTPS(service string) http.RoundTripper {
 	if t.config.Base != nil {
-		return withServiceName(t.config.Base, service)
+		return supplied(withServiceName(t.config.Base, service))
 	}
 	return newReusePolicy(defaultIdleTimeout, func(idle time.Duration) http.RoundTripper { return withServiceName(direct(idle), service) })
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/proxyhooks"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
@@ -43,6 +44,7 @@ type reusePolicy struct {
 	single      http.RoundTripper
 	idleTimeout time.Duration
 	newPool     func(idleTimeout time.Duration) http.RoundTripper
+	http2       bool // every request may reuse a connection
 
 	mu        sync.Mutex
 	endpoints map[string]*endpointPools // by address
@@ -52,6 +54,7 @@ type reusePolicy struct {
 // endpointPools are the reusable connections to one endpoint.
 type endpointPools struct {
 	pooled, brief http.RoundTripper
+	created       flight.Moment
 	waiting       atomic.Int32 // requests without a response yet
 
 	// Guarded by reusePolicy.mu.
@@ -69,7 +72,16 @@ func newReusePolicy(idleTimeout time.Duration, newPool func(time.Duration) http.
 	return &reusePolicy{single: newPool(0), idleTimeout: idleTimeout, newPool: newPool, endpoints: map[string]*endpointPools{}}
 }
 
+// newHTTP2Pools gives each endpoint its own pool, which can be replaced while it has open streams.
+func newHTTP2Pools(newPool func(time.Duration) http.RoundTripper) http.RoundTripper {
+	return &reusePolicy{http2: true, idleTimeout: defaultIdleTimeout, newPool: newPool, endpoints: map[string]*endpointPools{}}
+}
+
 func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err error) {
+	if p.http2 {
+		e, _, _ := p.state(req.URL.Host, true)
+		return e.pooled.RoundTrip(req)
+	}
 	replayable := safeMethod(req.Method) && !reqkind.HasBody(req)
 	e, due, passed := p.state(req.URL.Host, replayable)
 	mayBeBlocked := e.waiting.Add(1) <= maxYielding
@@ -133,6 +145,7 @@ func (p *reusePolicy) state(address string, replayable bool) (e *endpointPools, 
 	}
 	if e = p.endpoints[address]; e == nil {
 		e = &endpointPools{pooled: p.newPool(p.idleTimeout), brief: p.newPool(min(p.idleTimeout, briefIdle)), trial: &reuseTrial{}}
+		e.created = flight.Now()
 		p.endpoints[address] = e
 	}
 	if e.used = now; !replayable && now.After(e.trial.next) {
@@ -173,9 +186,13 @@ func (p *reusePolicy) CloseIdleConnections() {
 	all := maps.Clone(p.endpoints)
 	p.mu.Unlock()
 	for _, e := range all {
-		closeIdle(e.pooled)
-		closeIdle(e.brief)
+		e.closeIdle()
 	}
+}
+
+func (e *endpointPools) closeIdle() {
+	closeIdle(e.pooled)
+	closeIdle(e.brief)
 }
 
 func closeIdle(transport http.RoundTripper) {

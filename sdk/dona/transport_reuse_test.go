@@ -87,6 +87,28 @@ func TestReusePolicy(t *testing.T) {
 	})
 }
 
+func TestReturnDiscardsThePoolsAndTheTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &simulatedEndpoint{keepAlive: time.Hour}
+		policy := newReusePolicy(time.Hour, func(idle time.Duration) http.RoundTripper { return simulatedPool{e, idle} })
+		var s Service
+		post := func(address string, want time.Duration) {
+			t.Helper()
+			s.renewConnections(policy, address)
+			if _, err := policy.RoundTrip(&http.Request{Method: http.MethodPost, URL: &url.URL{Host: address}}); err != nil || e.lastPool != want { //nolint:bodyclose // there is no response
+				t.Errorf("%s used the pool with idle timeout %v, want %v; error %v", address, e.lastPool, want, err)
+			}
+			<-time.After(2 * trialDuration)
+		}
+		post("a", trialValidity)
+		post("b", trialValidity)
+		s.calls.Returns.Add("a")
+		post("a", trialValidity)
+		post("a", briefIdle)
+		post("b", briefIdle)
+	})
+}
+
 // SuspendTrials keeps the trials that start during a test from concluding.
 func SuspendTrials(t *testing.T) {
 	trialWait = time.Hour

@@ -18,6 +18,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/digest"
 	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
+	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/mirror"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
 )
@@ -332,6 +333,9 @@ func (s *Service) lost(err error) {
 	now.host, now.problem = "", err
 	if st := s.current.Load(); st != nil && !st.stale {
 		now.staleSince = time.Now()
+		if errors.Is(err, errSilent) || flight.PacketsLost(err) {
+			s.calls.Returns.CutOff()
+		}
 		s.useStale()
 	}
 	s.changed.Store(&now)
@@ -376,6 +380,7 @@ func (s *Service) load() error {
 	s.signer.SetKey(kept.Snapshot.Config().GetCookieKey())
 	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File}
 	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved})
+	s.calls.Returns.Update(program)
 	s.useStale()
 	return nil
 }

@@ -33,17 +33,17 @@ type connections struct {
 
 // connection is one to an address, shared by the endpoints that have it.
 type connection struct {
-	sub    balancer.SubConn
-	ready  atomic.Bool // state is Ready, for pickers
-	failed atomic.Bool // since it was created or last ready, so calls do not wait for it
+	sub     balancer.SubConn
+	created flight.Moment
+	ready   atomic.Bool // state is Ready, for pickers
+	failed  atomic.Bool // since it was created or last ready, so calls do not wait for it
 
 	// lastError is set before failed, because older pickers also see that change.
 	lastError atomic.Pointer[error]
 
 	// Owned by the balancer.
-	ids     []string // of the endpoints at the address
-	state   connectivity.State
-	drained bool // all endpoints at the address are draining
+	ids   []string // of the endpoints at the address
+	state connectivity.State
 }
 
 func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
@@ -53,27 +53,22 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 		b.ResolverError(err)
 		return err
 	}
+	reconnected := b.found != nil && b.found.stale && !found.stale // the network may be back
 	b.found = found
 	was := b.byAddress
 	b.byAddress = make(map[string]*connection, len(s.ResolverState.Endpoints))
-	serving := make(map[string]bool, len(found.endpoints))
-	for i := range found.endpoints {
-		if e := &found.endpoints[i]; !found.calls.Draining(e.ID) && found.refused[e.ID] == nil {
-			serving[e.Address] = true
-		}
-	}
 	var made []*connection
 	for _, e := range s.ResolverState.Endpoints {
 		for _, a := range e.Addresses {
 			c := was[a.Addr]
-			// An endpoint that returns from a graceful restart skips the reconnect backoff.
-			if c == nil || c.drained && serving[a.Addr] && c.failed.Load() {
+			// A returning endpoint may have lost the old connection. A new one also skips the reconnect backoff.
+			if c == nil || c.created < found.calls.Returns.Last(a.Addr) || reconnected && c.failed.Load() {
 				if c = b.connection(a); c == nil {
 					continue
 				}
 				made = append(made, c)
 			}
-			c.ids, c.drained = nil, !serving[a.Addr]
+			c.ids = nil
 			b.byAddress[a.Addr] = c
 		}
 	}
@@ -100,7 +95,7 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 
 // connection creates a connection without opening it. It returns nil if gRPC rejects the request.
 func (b *connections) connection(a resolver.Address) *connection {
-	c := &connection{state: connectivity.Idle}
+	c := &connection{state: connectivity.Idle, created: flight.Now()}
 	//nolint:staticcheck // there is no other way; one address is what it will take
 	sub, err := b.cc.NewSubConn([]resolver.Address{a}, balancer.NewSubConnOptions{
 		HealthCheckEnabled: true,

@@ -34,13 +34,25 @@ const (
 	turns   = 32 // decisions for one attempt of a call, when more are away
 )
 
+// replacement stands for a connection that the balancer is about to open.
+var replacement = &connection{}
+
+// connection returns the connection to an address, or nil if the picker does not know the address.
+func (p *picker) connection(address string) *connection {
+	c := p.byAddress[address]
+	if c != nil && c.created < p.calls.Returns.Last(address) {
+		return replacement
+	}
+	return c
+}
+
 // allDown returns the IDs of a variant's endpoints whose connection has failed.
 func (p *picker) allDown(variant string) []string {
 	p.once.Do(func() {
 		p.down = map[string][]string{}
 		for i := range p.endpoints {
 			e := &p.endpoints[i]
-			if c := p.byAddress[e.Address]; c != nil && c.failed.Load() {
+			if c := p.connection(e.Address); c != nil && c.failed.Load() {
 				p.down[e.Variant] = append(p.down[e.Variant], e.ID)
 			}
 		}
@@ -102,7 +114,7 @@ func (p *picker) decide(ctx context.Context, req dona.Request, parked *call, ret
 // connection is charged with one failure per RPC.
 func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pick, h *history) error {
 	for turn := 0; ; turn++ {
-		at := p.byAddress[pick.Endpoint.Address]
+		at := p.connection(pick.Endpoint.Address)
 		if at == nil || !at.failed.Load() {
 			return nil
 		}
@@ -147,7 +159,7 @@ func (p *picker) reportExhaustion(ctx context.Context, h *history, cause error) 
 // connected returns the pick's connection if it is ready. Otherwise it moves the pick
 // to a ready endpoint of the same variant, or returns nil.
 func (p *picker) connected(ctx context.Context, req dona.Request, pick *dona.Pick) *connection {
-	if at := p.byAddress[pick.Endpoint.Address]; at == nil || at.ready.Load() {
+	if at := p.connection(pick.Endpoint.Address); at == nil || at.ready.Load() {
 		return at // nil: the snapshot is newer than this picker, and another picker will follow
 	}
 	req.Tried = slices.Concat(req.Tried, p.away, []string{pick.Endpoint.ID})
@@ -157,7 +169,7 @@ func (p *picker) connected(ctx context.Context, req dona.Request, pick *dona.Pic
 			next.Cancel()
 			break
 		}
-		if at := p.byAddress[next.Endpoint.Address]; at != nil && at.ready.Load() {
+		if at := p.connection(next.Endpoint.Address); at != nil && at.ready.Load() {
 			pick.Cancel()
 			*pick = next
 			return at

@@ -24,6 +24,7 @@ type found struct {
 	*route
 	endpoints []dona.Endpoint   // including the last resorts
 	refused   map[string]func() // of the last resorts, by endpoint ID
+	stale     bool              // the client is not in sync with any host
 }
 
 type foundKey struct{}
@@ -67,7 +68,7 @@ func (w *watcher) tell() {
 	state := resolver.State{
 		Endpoints:     make([]resolver.Endpoint, 0, len(endpoints)),
 		ServiceConfig: w.config,
-		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused}),
+		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused, w.route.service.Status().Stale}),
 	}
 	seen := make(map[string]bool, len(endpoints))
 	for i := range endpoints {

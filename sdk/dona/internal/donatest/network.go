@@ -29,7 +29,8 @@ import (
 // testing/synctest, so tests can assert exact timeouts and latencies.
 type Network struct {
 	donav1.UnimplementedControlPlaneServer
-	Client *dona.Client
+	Client   *dona.Client
+	HostLink *LossyListener
 
 	t         *testing.T
 	listeners sync.Map
@@ -59,7 +60,8 @@ func NewNetwork(t *testing.T, s *donav1.ConfigSnapshot, opts ...dona.Option) *Ne
 	n.Publish(s)
 	server := grpc.NewServer(grpc.MaxConcurrentStreams(250), grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
 	donav1.RegisterControlPlaneServer(server, n)
-	go server.Serve(n.Listen("host:1"))
+	n.HostLink = &LossyListener{Listener: n.Listen("host:1")}
+	go server.Serve(n.HostLink)
 	t.Cleanup(server.Stop)
 	var err error
 	if n.Client, err = dona.Dial(t.Context(), "host:1", append(opts, dona.WithDialer(n.Dial))...); err != nil {

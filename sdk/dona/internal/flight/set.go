@@ -51,6 +51,7 @@ type Set struct {
 	Unroutable func(service string)
 
 	Protocols Protocols
+	Returns   Returns
 
 	mu        sync.Mutex
 	head      *Call
@@ -117,13 +118,6 @@ func (s *Set) SetBoundaries(boundaries *donav1.Boundaries) { s.boundaries.Store(
 func (s *Set) leavesBoundary(c *Call) bool {
 	boundaries := s.boundaries.Load()
 	return boundaries.GetCaller() != "" && boundaries.ByRegion[c.Region] != boundaries.Caller
-}
-
-// Draining reports whether an endpoint is draining in the current snapshot.
-func (s *Set) Draining(endpoint string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.draining[endpoint]
 }
 
 type openKey struct {
