@@ -72,6 +72,7 @@ func (c *Controller) recordDifferences(tx store.ReadTx, r *statev1.Rollout, d De
 	for _, check := range d.Checks {
 		if check.Provider == rehearsal.Provider && check.Verdict == Breach {
 			routes = append(routes, rehearsal.AllDifferences(check.Result.Took.Evidence)...)
+			r.LostContent = rehearsal.HasLostContent(check.Result.Took.Evidence)
 		}
 	}
 	routes = comparison.Entries(routes)

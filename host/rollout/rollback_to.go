@@ -55,6 +55,7 @@ func (c *Controller) asPromoted(tx store.Tx, actor, service, earlier string, pla
 		return nil, err
 	}
 	s.state.Phase = Promoted
+	s.record.CancelledVariant = plan.Cancelled
 	return s, nil
 }
 

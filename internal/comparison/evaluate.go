@@ -43,10 +43,15 @@ type Assessment struct {
 	ComparedClients uint64 `json:"compared_clients,omitempty"`
 	// People is ComparedClients without those that have counted again after a draw. It is 0 without units.
 	People uint64 `json:"people,omitempty"`
+	// Failed is the requests that Compared leaves out because they failed. Only messages use it.
+	Failed uint64 `json:"failed,omitempty"`
 }
 
-// maxCoverageLen keeps an Assessment within the 1 KiB of state that hosts share.
-const maxCoverageLen = 500
+const (
+	maxStateLen = 1 << 10 // of the state that hosts share
+	// maxCoverageLen keeps an Assessment within that.
+	maxCoverageLen = 500
+)
 
 // ParseAssessment reads the plugin's state. Invalid state means that there is no evidence.
 func ParseAssessment(state []byte) (a Assessment) {
@@ -88,12 +93,20 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	if reply.Evidence, err = (protojson.MarshalOptions{UseProtoNames: true}).Marshal(basis); err != nil {
 		return nil, err
 	}
+	reply.State, err = a.encode()
+	if len(reply.State) > maxStateLen { // the host would discard all of it
+		a.Failed = 0
+		reply.State, err = a.encode()
+	}
+	return reply, err
+}
+
+func (a Assessment) encode() ([]byte, error) {
 	var state bytes.Buffer
 	encoder := json.NewEncoder(&state)
 	encoder.SetEscapeHTML(false) // or a route such as /a&b&c could exceed the state's limit
-	err = encoder.Encode(a)
-	reply.State = bytes.TrimSpace(state.Bytes())
-	return reply, err
+	err := encoder.Encode(a)
+	return bytes.TrimSpace(state.Bytes()), err
 }
 
 // Assess returns the assessment that Evaluate puts in its state.
@@ -202,6 +215,7 @@ func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 			share := uint64(min(p.GetBasisPoints(), FullShare-1))
 			counterparts := 2 * p.GetStable().GetRequests() * max(1, share/(FullShare-share))
 			a.Compared += min(p.GetCanary().GetRequests()-find(p.GetCanary(), classify.Failure).GetRequests(), counterparts)
+			a.Failed += find(p.GetCanary(), classify.Failure).GetRequests()
 			clients += p.GetCanary().GetClients()
 		}
 		a.ComparedClients += min(clients, t.GetCanary().GetClients())

@@ -78,6 +78,13 @@ func (h history) failuresByClient() map[uint32]int {
 	return failures
 }
 
+// failingClients counts no client twice. If the hashes of the clients changed at since, it has only
+// the failures after that, or else it is 1.
+func (h history) failingClients(since int64) int {
+	later := h.where(func(e entry) bool { return int64(e.second) >= since })
+	return max(len(later.failuresByClient()), min(len(h.failuresByClient()), 1))
+}
+
 // worstClient returns the client that failed most.
 func (h history) worstClient() (worst uint32) {
 	failures := h.failuresByClient()

@@ -30,13 +30,17 @@ type Question struct {
 func (r *Record) Evaluate(q Question) (findings []Finding) {
 	for _, l := range r.logs {
 		for _, latest := range l.Latest {
-			findings = append(findings, r.examine(l, latest, q))
+			f := r.examine(l, latest, q)
+			own := r.own.of(f.at)
+			f.Sampled = !f.IsShape() && own.count(classify.ParseSymptom(latest.Symptom))<<own.get(colHalved) > f.Failed
+			findings = append(findings, f)
 		}
 	}
 	slices.SortStableFunc(findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(b.Failed, a.Failed))
 	})
 	locate(findings)
+	noteRoutes(findings)
 	mergeShapes(findings)
 	return slices.DeleteFunc(findings, func(f Finding) bool { return f.Level == 0 })
 }
@@ -76,6 +80,7 @@ func (r *Record) examine(l *log, latest *statev1.LatestFailure, q Question) Find
 	if lockout := x.of(theirs, highest); lockout.Level > f.Level {
 		n := everyones.counts()
 		lockout.Failed, lockout.Worked, lockout.byPage = n.Failed, n.Worked, everyones.failuresByPage()
+		lockout.Other = n.Other
 		return lockout
 	}
 	return f
@@ -90,7 +95,7 @@ func (x examination) of(h history, highest Level) Finding {
 	}
 	all := h.from(run.start)
 	current := all.controlled()
-	f.Counts, f.Clients = current.counts(), len(current.failuresByClient())
+	f.Counts, f.Clients = current.counts(), current.failingClients(x.since)
 	f.byPage, f.overall, f.WorkedBefore = current.failuresByPage(), all.counts(), x.workedOnOld
 	f.Began, f.Recovered = time.Unix(int64(all.entries[0].second), 0), all.endsWithSuccess()
 	f.anyReturning = current.anyFailure(returning)
@@ -190,6 +195,23 @@ func locate(findings []Finding) {
 		})
 	}
 	slices.SortStableFunc(findings, func(a, b Finding) int { return cmp.Compare(b.Level, a.Level) })
+}
+
+// noteRoutes lists the routes that a finding about the whole service consists of.
+func noteRoutes(findings []Finding) {
+	for i := range findings {
+		whole := &findings[i]
+		if whole.at != (scope{}) {
+			continue
+		}
+		for _, part := range findings {
+			isRoute := part.at == part.at.wholeRoute()
+			if isRoute && whole.covers(part) && part.Failed > 0 {
+				whole.Routes = append(whole.Routes, RouteFailures{part.Name, part.Failed})
+			}
+		}
+		slices.SortStableFunc(whole.Routes, func(a, b RouteFailures) int { return cmp.Compare(b.Failed, a.Failed) })
+	}
 }
 
 // explains reports whether a finding has most of the failures of a wider one.

@@ -33,9 +33,12 @@ type Finding struct {
 	Latest  time.Time
 	// Shapes is set if the finding is a change of shape, which comes first. Symptom only selects its rules then.
 	Shapes []*donav1.ShapeChange
+	// Routes is set for the service, as far as they have logs of their own. The worst comes first.
+	Routes []RouteFailures
 
 	Counts       // since the failures began
 	Clients      int
+	Sampled      bool // the new version has had more such failures than Counts includes
 	NeverWorked  bool // on the new version
 	WorkedBefore bool // on the old one
 	Recovered    bool // it has worked on the new version since the latest failure
@@ -58,6 +61,12 @@ type Finding struct {
 	witnessFailed  time.Time // the latest failure of a client other than the one that failed most
 
 	retriesFail, worksOnOld, failsOnOld, anyReturning bool
+}
+
+// RouteFailures counts the failures of one route.
+type RouteFailures struct {
+	Name   string
+	Failed int
 }
 
 func newFinding(l *log, latest *statev1.LatestFailure) Finding {
@@ -110,6 +119,23 @@ func (f Finding) Subject() string {
 func (f Finding) HasReads() bool {
 	method := classify.Method(f.Name)
 	return f.Name == "" || method == "GET" || method == "HEAD"
+}
+
+// AsWrites narrows a finding about the service to its worst route with writes, if writes have most of
+// its failures. Reads that work cannot prove those. It returns any other finding unchanged.
+func (f Finding) AsWrites() Finding {
+	var all, writes int
+	var worst string
+	for _, route := range f.Routes {
+		all += route.Failed
+		if classify.IsWrite(route.Name) {
+			writes, worst = writes+route.Failed, cmp.Or(worst, route.Name)
+		}
+	}
+	if writes > 0 && float64(writes) >= explainedShare*float64(all) {
+		f.Name = worst
+	}
+	return f
 }
 
 // IsPrivate reports whether a hash stands for the path.

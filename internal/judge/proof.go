@@ -66,7 +66,11 @@ func (h history) oldFailsToo() (second int64) {
 }
 
 // Counts are the sampled responses of both versions.
-type Counts struct{ Failed, Worked, OldFailed, OldWorked int }
+type Counts struct {
+	Failed, Worked, OldFailed, OldWorked int
+	// Other and OldOther have another symptom, so they are no evidence either way.
+	Other, OldOther int
+}
 
 func (c *Counts) add(h history, e entry) {
 	switch n := int(e.count); {
@@ -74,7 +78,10 @@ func (c *Counts) add(h history, e entry) {
 		c.OldFailed += n
 	case e.failedWith(h.symptom):
 		c.Failed += n
+	case !e.worked(h.symptom) && e.is(onOld):
+		c.OldOther += n
 	case !e.worked(h.symptom):
+		c.Other += n
 	case e.is(onOld):
 		c.OldWorked += n
 	default:

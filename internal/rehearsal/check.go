@@ -73,3 +73,7 @@ func HasOwnSecret(q *donav1.AnalysisQuery, service string) bool {
 
 // AllDifferences returns the entries of an accept list that cover everything in a breach's evidence.
 func AllDifferences(evidence []byte) []string { return report.AcceptEntries(evidence) }
+
+// HasLostContent reports whether the first page in a breach's evidence shows something else, although
+// its symptom is about its assets.
+func HasLostContent(evidence []byte) bool { return report.HasLostContent(evidence) }

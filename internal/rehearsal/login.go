@@ -227,7 +227,7 @@ func redacted(p *page, w *fetch.View, found *rules.Loss) *rules.Loss {
 	if w.Err == nil && w.Status >= http.StatusBadRequest {
 		what = fmt.Sprintf("fails with status %d", w.Status)
 	}
-	return &rules.Loss{Symptom: found.Symptom, What: cmp.Or(found.Private, privateReasons[found.Symptom], what)}
+	return &rules.Loss{Symptom: found.Symptom, What: cmp.Or(found.Private, privateReasons[found.Symptom], what), LostContent: found.LostContent}
 }
 
 // lacksLoginRequest reports whether the canary's login has a further step, which is not sent.

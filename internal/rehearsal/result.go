@@ -41,7 +41,9 @@ func (s *summary) result(ctx context.Context, reply *pluginv1.EvaluateReply) *re
 		result.NotCompared = append(result.NotCompared, gap.Examples...)
 	}
 	result.NotCompared = distinct(result.NotCompared)
-	result.Accept = s.entries(s.ledger.pagesWhere(isDifferent))
+	differing := s.ledger.pagesWhere(isDifferent)
+	result.Accept = s.entries(differing)
+	result.LostContent = len(differing) > 0 && differing[0].loss.LostContent
 	s.addPictures(ctx, result)
 	reply.Evidence = result.Evidence()
 	return result

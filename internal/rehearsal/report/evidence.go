@@ -25,6 +25,14 @@ func AcceptEntries(evidence []byte) (entries []string) {
 	return entries
 }
 
+const lostContentKey = "lost_content"
+
+// HasLostContent returns Result.LostContent from a breach's evidence.
+func HasLostContent(evidence []byte) (lost bool) {
+	var fields map[string]json.RawMessage
+	return json.Unmarshal(evidence, &fields) == nil && json.Unmarshal(fields[lostContentKey], &lost) == nil && lost
+}
+
 // Evidence lists paths and findings as JSON, with the first pair of pictures that fits.
 func (r *Result) Evidence() []byte {
 	var reasons []string
@@ -44,6 +52,9 @@ func (r *Result) Evidence() []byte {
 	document := map[string]any{}
 	if len(r.Accept) > 0 {
 		document[acceptKey] = r.Accept[:min(len(r.Accept), comparison.MaxAccepted)]
+	}
+	if r.LostContent {
+		document[lostContentKey] = true
 	}
 	var text []byte
 	for limit := maxListed; limit > 0; limit /= 2 { // escaping can make a page's text six times as long

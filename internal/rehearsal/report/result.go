@@ -17,6 +17,8 @@ type Result struct {
 
 	Differences []Difference
 	Accept      []string // covers all Differences
+	// LostContent means that the first of them shows something else, although its symptom is about its assets.
+	LostContent bool
 	Working     []string
 	Crawled     []string // the part of Working that is neither listed nor representative
 	Accepted    []string // the part of Working that has an accepted difference

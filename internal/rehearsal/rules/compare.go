@@ -19,6 +19,8 @@ type Loss struct {
 
 	Private string // replaces What behind a login, if the symptom alone would mislead
 	IsFile  bool   // one file has failed, which needs no browser to see
+	// LostContent means that the page shows something else, although its symptom is about its assets.
+	LostContent bool
 }
 
 // A Pair has one page of both variants, and what is known about it from other pages. Only the views

@@ -89,5 +89,8 @@ func lostAllAssets(stable, canary *fetch.View) *Loss {
 	if keepsText && !hadStyles {
 		return nil
 	}
-	return &Loss{Symptom: comparison.LostAsset, What: "loads no script or style sheet", Stable: fmt.Sprintf("loads %d", len(stable.Assets))}
+	return &Loss{
+		Symptom: comparison.LostAsset, What: "loads no script or style sheet", Stable: fmt.Sprintf("loads %d", len(stable.Assets)),
+		LostContent: !keepsText,
+	}
 }

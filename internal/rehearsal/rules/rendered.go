@@ -158,7 +158,7 @@ func lostStyles(stable, canary *fetch.View) *Loss {
 	case before.StyleRules > 0 && after.StyleRules == 0, lostTheme:
 		found = &Loss{Symptom: comparison.LostAsset, What: "has no styles"}
 	case before.LoadsCode() && !after.LoadsCode() && !before.VisibleText.IsMostlyIn(after.VisibleText):
-		found = &Loss{Symptom: comparison.LostAsset, What: "shows another page, without any script or style sheet"}
+		found = &Loss{Symptom: comparison.LostAsset, What: "shows another page, without any script or style sheet", LostContent: true}
 	}
 	return unlessWithheld(found, stable, canary)
 }

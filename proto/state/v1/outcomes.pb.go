@@ -631,32 +631,36 @@ func (x *Suspicions) GetSharedOutageUnix() int64 {
 
 // A Concern has the facts of a warning, for the summary of a release. No decision reads it.
 type Concern struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          Concern_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=state.v1.Concern_Kind" json:"kind,omitempty"`
-	Warning       string                 `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"` // its entry in Suspicions.warnings
-	Variant       string                 `protobuf:"bytes,3,opt,name=variant,proto3" json:"variant,omitempty"`
-	Control       string                 `protobuf:"bytes,4,opt,name=control,proto3" json:"control,omitempty"`         // the earlier variant that it is compared with
-	Predecessor   string                 `protobuf:"bytes,5,opt,name=predecessor,proto3" json:"predecessor,omitempty"` // the variant that it replaced; empty if that no longer suits the data
-	Subject       string                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"`         // a route, an error or a check; empty = the whole service
-	Difference    string                 `protobuf:"bytes,7,opt,name=difference,proto3" json:"difference,omitempty"`   // the name under which it can be accepted
-	Detail        string                 `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`           // the changed field, or the result of a check
-	Symptom       string                 `protobuf:"bytes,9,opt,name=symptom,proto3" json:"symptom,omitempty"`
-	Code          string                 `protobuf:"bytes,10,opt,name=code,proto3" json:"code,omitempty"`      // of the latest failure
-	Failed        uint32                 `protobuf:"varint,11,opt,name=failed,proto3" json:"failed,omitempty"` // requests, or occurrences of an error
-	Worked        uint32                 `protobuf:"varint,12,opt,name=worked,proto3" json:"worked,omitempty"`
-	ControlFailed uint32                 `protobuf:"varint,13,opt,name=control_failed,json=controlFailed,proto3" json:"control_failed,omitempty"`
-	ControlWorked uint32                 `protobuf:"varint,14,opt,name=control_worked,json=controlWorked,proto3" json:"control_worked,omitempty"`
-	Clients       uint32                 `protobuf:"varint,15,opt,name=clients,proto3" json:"clients,omitempty"`
-	WorkedBefore  bool                   `protobuf:"varint,16,opt,name=worked_before,json=workedBefore,proto3" json:"worked_before,omitempty"` // on the control, before the failures began
-	Shared        bool                   `protobuf:"varint,17,opt,name=shared,proto3" json:"shared,omitempty"`                                 // the control has the fault too
-	Tested        bool                   `protobuf:"varint,18,opt,name=tested,proto3" json:"tested,omitempty"`                                 // a test sends retries to the control
-	Obstacle      string                 `protobuf:"bytes,19,opt,name=obstacle,proto3" json:"obstacle,omitempty"`                              // why the host will not roll back by itself; empty = it may
-	EndedUnix     int64                  `protobuf:"varint,20,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`          // the latest failure, once no further one is expected; otherwise 0
-	Excuse        string                 `protobuf:"bytes,21,opt,name=excuse,proto3" json:"excuse,omitempty"`                                  // a sentence with a likely harmless cause; empty if there is none
-	Recovered     bool                   `protobuf:"varint,22,opt,name=recovered,proto3" json:"recovered,omitempty"`                           // a request has worked since the latest failure
-	GoBack        *string                `protobuf:"bytes,23,opt,name=go_back,json=goBack,proto3,oneof" json:"go_back,omitempty"`              // the variant that the warning advises returning to; hosts up to 0.8.0 write none
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Kind               Concern_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=state.v1.Concern_Kind" json:"kind,omitempty"`
+	Warning            string                 `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"` // its entry in Suspicions.warnings
+	Variant            string                 `protobuf:"bytes,3,opt,name=variant,proto3" json:"variant,omitempty"`
+	Control            string                 `protobuf:"bytes,4,opt,name=control,proto3" json:"control,omitempty"`         // the earlier variant that it is compared with
+	Predecessor        string                 `protobuf:"bytes,5,opt,name=predecessor,proto3" json:"predecessor,omitempty"` // the variant that it replaced; empty if that no longer suits the data
+	Subject            string                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"`         // a route, an error or a check; empty = the whole service
+	Difference         string                 `protobuf:"bytes,7,opt,name=difference,proto3" json:"difference,omitempty"`   // the name under which it can be accepted
+	Detail             string                 `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`           // the changed field, or the result of a check
+	Symptom            string                 `protobuf:"bytes,9,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Code               string                 `protobuf:"bytes,10,opt,name=code,proto3" json:"code,omitempty"`      // of the latest failure
+	Failed             uint32                 `protobuf:"varint,11,opt,name=failed,proto3" json:"failed,omitempty"` // requests, or occurrences of an error
+	Worked             uint32                 `protobuf:"varint,12,opt,name=worked,proto3" json:"worked,omitempty"`
+	ControlFailed      uint32                 `protobuf:"varint,13,opt,name=control_failed,json=controlFailed,proto3" json:"control_failed,omitempty"`
+	ControlWorked      uint32                 `protobuf:"varint,14,opt,name=control_worked,json=controlWorked,proto3" json:"control_worked,omitempty"`
+	Clients            uint32                 `protobuf:"varint,15,opt,name=clients,proto3" json:"clients,omitempty"`
+	WorkedBefore       bool                   `protobuf:"varint,16,opt,name=worked_before,json=workedBefore,proto3" json:"worked_before,omitempty"`                     // on the control, before the failures began
+	Shared             bool                   `protobuf:"varint,17,opt,name=shared,proto3" json:"shared,omitempty"`                                                     // the control has the fault too
+	Tested             bool                   `protobuf:"varint,18,opt,name=tested,proto3" json:"tested,omitempty"`                                                     // a test sends retries to the control
+	Obstacle           string                 `protobuf:"bytes,19,opt,name=obstacle,proto3" json:"obstacle,omitempty"`                                                  // why the host will not roll back by itself; empty = it may
+	EndedUnix          int64                  `protobuf:"varint,20,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`                              // the latest failure, once no further one is expected; otherwise 0
+	Excuse             string                 `protobuf:"bytes,21,opt,name=excuse,proto3" json:"excuse,omitempty"`                                                      // a sentence with a likely harmless cause; empty if there is none
+	Recovered          bool                   `protobuf:"varint,22,opt,name=recovered,proto3" json:"recovered,omitempty"`                                               // a request has worked since the latest failure
+	GoBack             *string                `protobuf:"bytes,23,opt,name=go_back,json=goBack,proto3,oneof" json:"go_back,omitempty"`                                  // the variant that the warning advises returning to; hosts up to 0.8.0 write none
+	OtherErrors        uint32                 `protobuf:"varint,24,opt,name=other_errors,json=otherErrors,proto3" json:"other_errors,omitempty"`                        // requests with another symptom, which are in neither failed nor worked
+	ControlOtherErrors uint32                 `protobuf:"varint,25,opt,name=control_other_errors,json=controlOtherErrors,proto3" json:"control_other_errors,omitempty"` // likewise, on the control
+	Routes             []string               `protobuf:"bytes,26,rep,name=routes,proto3" json:"routes,omitempty"`                                                      // without a subject: the routes that have the symptom, the worst first
+	Sampled            bool                   `protobuf:"varint,27,opt,name=sampled,proto3" json:"sampled,omitempty"`                                                   // the variant has had more such failures than the counts include
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Concern) Reset() {
@@ -848,6 +852,34 @@ func (x *Concern) GetGoBack() string {
 		return *x.GoBack
 	}
 	return ""
+}
+
+func (x *Concern) GetOtherErrors() uint32 {
+	if x != nil {
+		return x.OtherErrors
+	}
+	return 0
+}
+
+func (x *Concern) GetControlOtherErrors() uint32 {
+	if x != nil {
+		return x.ControlOtherErrors
+	}
+	return 0
+}
+
+func (x *Concern) GetRoutes() []string {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+func (x *Concern) GetSampled() bool {
+	if x != nil {
+		return x.Sampled
+	}
+	return false
 }
 
 // An automatic rollback from a bake, after which the old version is evaluated in turn.
@@ -1178,7 +1210,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\rtrial_variant\x18\x04 \x01(\tR\ftrialVariant\x12-\n" +
 	"\bconcerns\x18\x05 \x03(\v2\x11.state.v1.ConcernR\bconcerns\x127\n" +
 	"\x18shared_outage_since_unix\x18\x06 \x01(\x03R\x15sharedOutageSinceUnix\x12,\n" +
-	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\xca\x06\n" +
+	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\xd1\a\n" +
 	"\aConcern\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.state.v1.Concern.KindR\x04kind\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\x12\x18\n" +
@@ -1206,7 +1238,11 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"ended_unix\x18\x14 \x01(\x03R\tendedUnix\x12\x16\n" +
 	"\x06excuse\x18\x15 \x01(\tR\x06excuse\x12\x1c\n" +
 	"\trecovered\x18\x16 \x01(\bR\trecovered\x12\x1c\n" +
-	"\ago_back\x18\x17 \x01(\tH\x00R\x06goBack\x88\x01\x01\"\x9a\x01\n" +
+	"\ago_back\x18\x17 \x01(\tH\x00R\x06goBack\x88\x01\x01\x12!\n" +
+	"\fother_errors\x18\x18 \x01(\rR\votherErrors\x120\n" +
+	"\x14control_other_errors\x18\x19 \x01(\rR\x12controlOtherErrors\x12\x16\n" +
+	"\x06routes\x18\x1a \x03(\tR\x06routes\x12\x18\n" +
+	"\asampled\x18\x1b \x01(\bR\asampled\"\x9a\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

@@ -90,8 +90,11 @@ type Rollout struct {
 	ByOperator            bool                     `protobuf:"varint,68,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"`                                   // a command caused its latest transition, or its deferred rollback or abort
 	SharedFault           bool                     `protobuf:"varint,69,opt,name=shared_fault,json=sharedFault,proto3" json:"shared_fault,omitempty"`                                // compare gate: at the last tick, it waited because stable has the symptom too
 	Cause                 *RolloutCause            `protobuf:"bytes,70,opt,name=cause,proto3" json:"cause,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// Only for its summary:
+	LostContent      bool   `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`               // the page that failed the rehearsal shows something else, whatever the name of its symptom
+	CancelledVariant string `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"` // a return to an earlier variant: the canary of the rollout that it has ended
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Rollout) Reset() {
@@ -570,6 +573,20 @@ func (x *Rollout) GetCause() *RolloutCause {
 		return x.Cause
 	}
 	return nil
+}
+
+func (x *Rollout) GetLostContent() bool {
+	if x != nil {
+		return x.LostContent
+	}
+	return false
+}
+
+func (x *Rollout) GetCancelledVariant() string {
+	if x != nil {
+		return x.CancelledVariant
+	}
+	return ""
 }
 
 // The facts of Rollout.reason. A host up to 0.8.0 preserves this message when it replaces the
@@ -2461,7 +2478,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xc3\x14\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\x93\x15\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2541,7 +2558,9 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\vby_operator\x18D \x01(\bR\n" +
 	"byOperator\x12!\n" +
 	"\fshared_fault\x18E \x01(\bR\vsharedFault\x12,\n" +
-	"\x05cause\x18F \x01(\v2\x16.state.v1.RolloutCauseR\x05cause\"\x8c\x01\n" +
+	"\x05cause\x18F \x01(\v2\x16.state.v1.RolloutCauseR\x05cause\x12!\n" +
+	"\flost_content\x18G \x01(\bR\vlostContent\x12+\n" +
+	"\x11cancelled_variant\x18H \x01(\tR\x10cancelledVariant\"\x8c\x01\n" +
 	"\fRolloutCause\x122\n" +
 	"\x05cause\x18\x01 \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
 	"\x0ebreached_check\x18\x02 \x01(\tR\rbreachedCheck\x12!\n" +

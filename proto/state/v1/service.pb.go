@@ -1588,16 +1588,17 @@ type VariantRecord struct {
 	SeenMs             int64                    `protobuf:"varint,10,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`                                      // WAITING: store clock, since when
 	Rolling            bool                     `protobuf:"varint,11,opt,name=rolling,proto3" json:"rolling,omitempty"`                                                  // a controller runs it in a rolling update, so it cannot grow before its promotion
 	Image              string                   `protobuf:"bytes,12,opt,name=image,proto3" json:"image,omitempty"`
-	Served             *Leftovers               `protobuf:"bytes,13,opt,name=served,proto3" json:"served,omitempty"`                                              // its processes when a promotion replaced it
-	FailureLimit       float64                  `protobuf:"fixed64,14,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`            // a standby: the share of failed calls above which its successor is failing; 0 = unknown
-	FailingSuccessor   string                   `protobuf:"bytes,15,opt,name=failing_successor,json=failingSuccessor,proto3" json:"failing_successor,omitempty"`  // a standby: the variant that was seen failing and has not recovered
-	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                       // WAITING: it may be older than a restore, so its place in the history means nothing
-	Reconnected        bool                     `protobuf:"varint,17,opt,name=reconnected,proto3" json:"reconnected,omitempty"`                                   // WAITING: its first endpoint had been registered before
-	Gated              bool                     `protobuf:"varint,18,opt,name=gated,proto3" json:"gated,omitempty"`                                               // its controller last reported it as a canary, so it has only the surge endpoints
-	Usual              *Histogram               `protobuf:"bytes,19,opt,name=usual,proto3" json:"usual,omitempty"`                                                // a standby: its successor's calls before the promotion
-	FailingSymptom     string                   `protobuf:"bytes,20,opt,name=failing_symptom,json=failingSymptom,proto3" json:"failing_symptom,omitempty"`        // with failing_successor: describes a symptom other than failures
-	FailuresAccepted   bool                     `protobuf:"varint,21,opt,name=failures_accepted,json=failuresAccepted,proto3" json:"failures_accepted,omitempty"` // with failing_successor: the failures of a route are intended, and others have their own warning
-	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`              // of reason, after an abort; hosts up to 0.8.0 write none
+	Served             *Leftovers               `protobuf:"bytes,13,opt,name=served,proto3" json:"served,omitempty"`                                                     // its processes when a promotion replaced it
+	FailureLimit       float64                  `protobuf:"fixed64,14,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`                   // a standby: the share of failed calls above which its successor is failing; 0 = unknown
+	FailingSuccessor   string                   `protobuf:"bytes,15,opt,name=failing_successor,json=failingSuccessor,proto3" json:"failing_successor,omitempty"`         // a standby: the variant that was seen failing and has not recovered
+	Unordered          bool                     `protobuf:"varint,16,opt,name=unordered,proto3" json:"unordered,omitempty"`                                              // WAITING: it may be older than a restore, so its place in the history means nothing
+	Reconnected        bool                     `protobuf:"varint,17,opt,name=reconnected,proto3" json:"reconnected,omitempty"`                                          // WAITING: its first endpoint had been registered before
+	Gated              bool                     `protobuf:"varint,18,opt,name=gated,proto3" json:"gated,omitempty"`                                                      // its controller last reported it as a canary, so it has only the surge endpoints
+	Usual              *Histogram               `protobuf:"bytes,19,opt,name=usual,proto3" json:"usual,omitempty"`                                                       // a standby: its successor's calls before the promotion
+	FailingSymptom     string                   `protobuf:"bytes,20,opt,name=failing_symptom,json=failingSymptom,proto3" json:"failing_symptom,omitempty"`               // with failing_successor: describes a symptom other than failures
+	FailuresAccepted   bool                     `protobuf:"varint,21,opt,name=failures_accepted,json=failuresAccepted,proto3" json:"failures_accepted,omitempty"`        // with failing_successor: the failures of a route are intended, and others have their own warning
+	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                     // of reason, after an abort; hosts up to 0.8.0 write none
+	FailingSymptomName string                   `protobuf:"bytes,23,opt,name=failing_symptom_name,json=failingSymptomName,proto3" json:"failing_symptom_name,omitempty"` // of failing_symptom, such as "slow"; hosts up to 0.8.0 write none
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1784,6 +1785,13 @@ func (x *VariantRecord) GetCause() v1.VariantStatus_Cause {
 		return x.Cause
 	}
 	return v1.VariantStatus_Cause(0)
+}
+
+func (x *VariantRecord) GetFailingSymptomName() string {
+	if x != nil {
+		return x.FailingSymptomName
+	}
+	return ""
 }
 
 // svc/<service>/flag/<key>; index svc/<service>/flag.
@@ -2814,7 +2822,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bown_gate\x18\n" +
 	" \x01(\bR\aownGate\x12\x18\n" +
 	"\auntried\x18\v \x01(\rR\auntried\x12'\n" +
-	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\x84\a\n" +
+	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\xb6\a\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2840,7 +2848,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05usual\x18\x13 \x01(\v2\x13.state.v1.HistogramR\x05usual\x12'\n" +
 	"\x0ffailing_symptom\x18\x14 \x01(\tR\x0efailingSymptom\x12+\n" +
 	"\x11failures_accepted\x18\x15 \x01(\bR\x10failuresAccepted\x122\n" +
-	"\x05cause\x18\x16 \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\"X\n" +
+	"\x05cause\x18\x16 \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\x120\n" +
+	"\x14failing_symptom_name\x18\x17 \x01(\tR\x12failingSymptomName\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +

@@ -43,17 +43,27 @@ func (s suspicions) concernAbout(service string, r release, f judge.Finding, wal
 	counts := f.Counts
 	overall, shared := f.Shared(wall)
 	if shared {
-		counts.OldFailed, counts.OldWorked = overall.OldFailed, overall.OldWorked
+		counts.OldFailed, counts.OldWorked, counts.OldOther = overall.OldFailed, overall.OldWorked, overall.OldOther
 	}
 	outage := time.Unix(s.SharedOutageUnix, 0)
 	duringOutage := f.Began.After(time.Unix(s.SharedOutageSinceUnix, 0).Add(-outageMargin)) && f.Latest.Before(outage.Add(outageMargin))
 	shared = shared || duringOutage && f.Symptom == classify.Failure
+	failing := f.AsWrites()
 	c := &statev1.Concern{
 		Kind: statev1.Concern_KIND_ROUTE, Variant: r.Variant, Control: r.controlOf(f), Predecessor: r.predecessor,
 		Difference: f.Difference(), Symptom: f.Symptom.String(), Code: f.Code, Clients: uint32(f.Clients),
 		Failed: uint32(counts.Failed), Worked: uint32(counts.Worked), ControlFailed: uint32(counts.OldFailed), ControlWorked: uint32(counts.OldWorked),
 		WorkedBefore: f.WorkedBefore, Recovered: f.Recovered, Shared: shared, Excuse: excuseFor(f),
-		Tested: r.testOf(f, wall) != nil, Obstacle: r.obstacleFor(f),
+		Tested: r.testOf(f, wall) != nil && r.mayAct(failing), Obstacle: r.obstacleFor(failing),
+		OtherErrors: uint32(counts.Other), ControlOtherErrors: uint32(counts.OldOther), Sampled: f.Sampled,
+	}
+	if c.Tested {
+		c.Control = r.controlOf(failing)
+	}
+	for _, route := range f.Routes {
+		if !slices.Contains(c.Routes, route.Name) { // its anonymous reads have a log of their own
+			c.Routes = append(c.Routes, route.Name)
+		}
 	}
 	if f.Name != "" {
 		c.Subject = f.Subject()
@@ -92,6 +102,8 @@ func (r release) controlOf(f judge.Finding) string {
 // obstacleFor explains why the host will not roll back for a finding as it is, or returns "".
 func (r release) obstacleFor(f judge.Finding) string {
 	switch {
+	case r.phase == inSteps && r.onlyWarns == ownCheckDecides:
+		return ownCheckDecides
 	case r.phase == inSteps: // the rates of the two variants can prove what a test cannot
 		return ""
 	case f.IsShape():
@@ -105,7 +117,7 @@ func (r release) obstacleFor(f judge.Finding) string {
 	case r.phase == inStandby && f.Symptom != classify.Failure, r.phase == inStandby && !f.HasReads():
 		return "that requires the bake setting"
 	case !r.mayAct(f):
-		return r.controlOf(f) + " has stopped"
+		return cmp.Or(r.predecessor, r.controlOf(f)) + " has stopped"
 	case r.needsNewerCaller(f):
 		return "the proxy or SDK is too old"
 	case f.Level < judge.Corroborated && f.Clients == 1:

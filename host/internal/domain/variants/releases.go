@@ -214,10 +214,26 @@ func (l *lineup) evaluate(r release, stored *statev1.ReleaseOutcomes, wall time.
 	if r.ID != l.rollout.GetId() {
 		q.SameClientsSince = units.FromMS(max(l.rollout.GetCreatedMs(), l.rollout.GetEndedMs())).Add(keyChangeTime)
 	}
-	return slices.DeleteFunc(judge.Open(stored).Evaluate(q), func(f judge.Finding) bool {
+	findings := judge.Open(stored).Evaluate(q)
+	for i, f := range findings {
+		if f.Began.Before(q.SameClientsSince) { // it lacks the clients that have not failed again since
+			findings[i].Clients = max(f.Clients, l.reportedClients(r.Variant, f.Difference()))
+		}
+	}
+	return slices.DeleteFunc(findings, func(f judge.Finding) bool {
 		expired := (r.phase == inStandby || r.phase == afterRollback) && wall.Sub(f.Latest) > warningLifetime
 		mayBeNewPage := f.Symptom == classify.NotFound && f.Level < judge.Corroborated
 		lacksNewFeature := r.phase == afterRollback && (mayBeNewPage || f.IsShape())
 		return f.Redundant || expired || lacksNewFeature
 	})
+}
+
+// reportedClients returns the number of clients in the previous tick's warning about a difference, or 0.
+func (l *lineup) reportedClients(variant, difference string) int {
+	for _, c := range l.Suspicions.GetConcerns() {
+		if c.Variant == variant && c.Difference == difference {
+			return int(c.Clients)
+		}
+	}
+	return 0
 }

@@ -17,6 +17,7 @@ type Return struct {
 	// Otherwise:
 	From               string // the variant that loses the traffic
 	Supersede          bool   // a rollout is in progress
+	Cancelled          string // its canary, unless that is From
 	Lift               bool   // the variant is quarantined, but was kept running for this
 	MinCapacityPercent *uint32
 }
@@ -50,6 +51,9 @@ func (m *Manager) PlanReturn(tx store.ReadTx, service, to string) (r Return, err
 		r.From = l.serving[0]
 	}
 	r.Supersede = l.rollingOut()
+	if r.Supersede && r.From != spec.GetCanaryVariant() {
+		r.Cancelled = spec.GetCanaryVariant()
+	}
 	if l.template != nil {
 		r.MinCapacityPercent = l.template.MinCapacityPercent
 	}

@@ -46,7 +46,8 @@ func (m *Manager) Watch(tx store.Tx, service string, durability store.Durability
 // watchSuccessors records in a standby which variant fails in its place, if any.
 func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.VariantRecord) error {
 	wasFailing, wasSymptom := standby.FailingSuccessor, standby.FailingSymptom
-	standby.FailingSuccessor, standby.FailingSymptom, standby.FailuresAccepted = "", "", false
+	wasNamed := standby.FailingSymptomName
+	standby.FailingSuccessor, standby.FailingSymptom, standby.FailingSymptomName, standby.FailuresAccepted = "", "", "", false
 	for _, name := range l.successors(standby.Variant) {
 		if l.stage(name) != lifecycle.Serving || l.forcedOut(standby.Variant) {
 			continue
@@ -71,7 +72,10 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 			was = wasSymptom
 		}
 		if symptom := verdict.NewSymptom(w, standby.Usual, accepted, was); symptom != "" {
-			standby.FailingSuccessor, standby.FailingSymptom = name, symptom
+			standby.FailingSuccessor, standby.FailingSymptom, standby.FailingSymptomName = name, symptom, wasNamed
+			if was == "" {
+				standby.FailingSymptomName = verdict.NameOfNewSymptom(w, standby.Usual, accepted)
+			}
 			return nil
 		}
 	}

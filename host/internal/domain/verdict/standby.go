@@ -78,6 +78,15 @@ func NewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string, 
 	return cmp.Or(was, fmt.Sprintf("%s in %s requests, against %.0f%% before its promotion", nounOf(p.symptom.String()), rate, 100*p.usual))
 }
 
+// NameOfNewSymptom returns the symptom that NewSymptom describes if it has no previous result.
+func NameOfNewSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string) string {
+	p, _, found := newSymptom(w, usual, accepted)
+	if !found {
+		return ""
+	}
+	return p.symptom.String()
+}
+
 // newSymptom finds none if no symptom qualifies, or if the calls are too few.
 func newSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string) (_ probe, _ tally.Rate, found bool) {
 	latest, enough := Observations(w.GetObservations()).onWorkingRoutes(w.GetWorkingRoutes()).latest(symptomCalls, symptomSeconds)
