@@ -100,9 +100,9 @@ func SummarizedRollout(v *donav1.VariantStatus) *donav1.RolloutStatus {
 }
 
 // Attention lists the headlines of the services that need a person or have a finding. It is
-// empty except on a terminal.
+// empty except on a terminal. Services whose users are failing come first, and then the higher levels.
 func (s Style) Attention(replies []*donav1.StatusReply) (lines []string) {
-	for _, reply := range replies {
+	for _, reply := range slices.SortedStableFunc(slices.Values(replies), byUrgency) {
 		st := reply.GetRollout()
 		notable := st.GetSummary().GetNeedsAttention() || len(st.GetSummary().GetDetails()) > 0
 		if s.Leads(st) && notable {
@@ -111,4 +111,15 @@ func (s Style) Attention(replies []*donav1.StatusReply) (lines []string) {
 		}
 	}
 	return lines
+}
+
+func byUrgency(a, b *donav1.StatusReply) int {
+	first, second := a.GetRollout().GetSummary(), b.GetRollout().GetSummary()
+	switch {
+	case first.GetUsersFailing() == second.GetUsersFailing():
+		return int(second.GetLevel() - first.GetLevel())
+	case first.GetUsersFailing():
+		return -1
+	}
+	return 1
 }

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -166,6 +167,22 @@ func TestOverviewNamesServicesWithAFinding(t *testing.T) {
 	expectCounts(t, text, 0, "blog")
 	if lines := (Style{}).Attention(replies); len(lines) > 0 {
 		t.Errorf("the table in a pipe gains %q", lines)
+	}
+}
+
+func TestOverviewStartsWithFailingUsers(t *testing.T) {
+	var replies []*donav1.StatusReply
+	for _, summary := range []*donav1.ReleaseSummary{
+		{Headline: "third", Level: donav1.ReleaseSummary_LEVEL_WARNING},
+		{Headline: "second", Level: donav1.ReleaseSummary_LEVEL_FAILED},
+		{Headline: "first", Level: donav1.ReleaseSummary_LEVEL_NOTICE, UsersFailing: true},
+	} {
+		summary.NeedsAttention = true
+		replies = append(replies, &donav1.StatusReply{Rollout: &donav1.RolloutStatus{Service: "web", Summary: summary}})
+	}
+	text := strings.Join(Style{Width: 80}.Attention(replies), " ")
+	if !regexp.MustCompile("first.*second.*third").MatchString(text) {
+		t.Errorf("got %s", text)
 	}
 }
 

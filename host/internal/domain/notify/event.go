@@ -47,6 +47,7 @@ type event struct {
 	Cluster   string       `json:"cluster,omitempty"`
 	Service   string       `json:"service,omitempty"`
 	Summary   string       `json:"summary"`
+	Title     string       `json:"title"`
 	Reason    string       `json:"reason"`
 	Actor     string       `json:"actor"`
 	URL       string       `json:"url,omitempty"`
@@ -112,7 +113,7 @@ func rolloutEvent(t rollout.Transition) *event {
 		return nil
 	}
 	if queueOf(e.Type) == mainQueue { // the start and the steps stay one line each
-		e.Release = releaseOf(t.Summary, r.Id)
+		e.Release = releaseOf(t.Summary)
 	}
 	e.ID, e.Summary = fmt.Sprintf("%s-%d-%s", r.Id, r.Transitions, t.Event), e.Service+": "+e.Summary
 	return e

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
@@ -109,10 +108,11 @@ func (n *Notifier) announceIncident(tx store.Tx, record *statev1.AnnouncedAlarms
 		return nil
 	}
 	repeated := a.AnnouncedMs != 0
-	a.Text, a.Headline, a.Level, a.AnnouncedMs = clip(incident.Text()), incident.Summary.Headline, incident.Summary.Level, now.UnixMilli()
+	a.Text, a.Level, a.AnnouncedMs = clip(incident.Text()), incident.Summary.Level, now.UnixMilli()
+	a.Headline = incident.Headline()
 	record.Alarms[key] = a
 	e := n.alarmEvent("raised", key, a)
-	e.Release = releaseOf(incident.Summary, incident.Release)
+	e.Release = releaseOf(incident.Summary)
 	if repeated {
 		e.ID += fmt.Sprintf("-%d", a.AnnouncedMs)
 	}
@@ -130,6 +130,7 @@ func unexpiredNotices(notices map[string]int64, now time.Time) map[string]int64 
 func (n *Notifier) resolvedEvent(tx store.ReadTx, key string, a *statev1.AnnouncedAlarm) *event {
 	e := n.alarmEvent("resolved", key, a)
 	if a.Headline != "" {
+		e.Title = e.alarmTitle(a.Headline)
 		e.Release = n.currentRelease(tx, e.Service, donav1.ReleaseSummary_LEVEL_OK)
 	}
 	return e
@@ -137,12 +138,19 @@ func (n *Notifier) resolvedEvent(tx store.ReadTx, key string, a *statev1.Announc
 
 // raisedEvent adds the summary to an alarm about a service that has lost its instances or fails almost
 // every request. It does not repeat the summary of an incident, which has an event of its own.
+// An outage always has its level, also without a release.
 func (n *Notifier) raisedEvent(tx store.ReadTx, key string, a *statev1.AnnouncedAlarm, incidents []summary.Incident) *event {
 	e := n.alarmEvent("raised", key, a)
-	isAboutServing := e.Service != "" && (a.Source == "outage" || a.Source == "last_resort")
+	isAboutServing := e.Service != "" && (a.Source == outageSource || a.Source == "last_resort")
 	hasIncident := slices.ContainsFunc(incidents, func(i summary.Incident) bool { return i.Service == e.Service })
 	if isAboutServing && !hasIncident {
 		e.Release = n.currentRelease(tx, e.Service, donav1.ReleaseSummary_LEVEL_WARNING)
+	}
+	showsOutage := e.Release != nil && e.Release.UsersFailing && e.Release.Level == "failed"
+	if a.Source == outageSource && e.Service != "" && !showsOutage {
+		e.Release = &releaseInfo{
+			Level: "failed", UsersFailing: true, Headline: alarmTitles[outageSource], Evidence: []evidenceInfo{{Label: "Callers", Text: a.Text}},
+		}
 	}
 	return e
 }
@@ -159,57 +167,5 @@ func (n *Notifier) currentRelease(tx store.ReadTx, service string, least donav1.
 	if status.GetSummary().GetLevel() < least {
 		return nil
 	}
-	return releaseOf(status.GetSummary(), status.GetId())
-}
-
-// releaseInfo is a ReleaseSummary in the style of the payload.
-type releaseInfo struct {
-	Level    string         `json:"level"`
-	Variant  string         `json:"variant,omitempty"`
-	Headline string         `json:"headline"`
-	Evidence []evidenceInfo `json:"evidence,omitempty"`
-	Now      string         `json:"now,omitempty"`
-	Actions  []actionInfo   `json:"actions,omitempty"`
-	Details  []string       `json:"details,omitempty"`
-}
-
-type evidenceInfo struct {
-	Label   string `json:"label"`
-	Text    string `json:"text"`
-	OldText string `json:"old_text,omitempty"`
-}
-
-type actionInfo struct {
-	Kind    string `json:"kind"`
-	Label   string `json:"label"`
-	Command string `json:"command"`
-}
-
-// actOnNewestRollout are the actions whose commands do not name the version that they affect.
-var actOnNewestRollout = []donav1.ReleaseSummary_Action_Kind{
-	donav1.ReleaseSummary_Action_KIND_GO_BACK, donav1.ReleaseSummary_Action_KIND_GO_BACK_AND_START,
-	donav1.ReleaseSummary_Action_KIND_APPROVE, donav1.ReleaseSummary_Action_KIND_RESUME, donav1.ReleaseSummary_Action_KIND_ABORT,
-}
-
-// releaseOf accepts nil. A message stays in a chat after the next release has begun, so its commands
-// apply only while the given rollout is the newest.
-func releaseOf(s *donav1.ReleaseSummary, rolloutID string) *releaseInfo {
-	if s == nil {
-		return nil
-	}
-	name := func(value fmt.Stringer, prefix string) string {
-		return strings.ToLower(strings.TrimPrefix(value.String(), prefix))
-	}
-	r := &releaseInfo{Level: name(s.Level, "LEVEL_"), Variant: s.Variant, Headline: s.Headline, Now: s.Now, Details: s.Details}
-	for _, e := range s.Evidence {
-		r.Evidence = append(r.Evidence, evidenceInfo{e.Label, e.Text, e.OldText})
-	}
-	for _, a := range s.Actions {
-		command := a.Command
-		if rolloutID != "" && slices.Contains(actOnNewestRollout, a.Kind) {
-			command += " --rollout " + rolloutID
-		}
-		r.Actions = append(r.Actions, actionInfo{name(a.Kind, "KIND_"), a.Label, command})
-	}
-	return r
+	return releaseOf(status.GetSummary())
 }

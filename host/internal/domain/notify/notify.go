@@ -143,6 +143,7 @@ func (n *Notifier) enqueue(tx store.Tx, e *event) (err error) {
 	}
 	e.Timestamp, e.Reason, e.URL = tx.Now().UTC().Truncate(time.Millisecond), clip(e.Reason), n.link(e)
 	e.Cluster = n.o.Config.cluster
+	e.setTitle()
 	if entry.EventJson, err = json.Marshal(e); err != nil {
 		return err
 	}

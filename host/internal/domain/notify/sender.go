@@ -106,13 +106,27 @@ func (s *sender) advance(tx store.Tx, lease cluster.Lease, to store.LogEntry) er
 	return store.Save(tx, s.cursorKey(), &statev1.NotificationCursor{Seq: to.Seq})
 }
 
+// body returns false if it has dropped the event. If a template fails on the release, it gets the event
+// without one: hosts up to 0.8.0 never ran that part, so the file has worked until the upgrade.
+func (s *sender) body(e event, payload []byte) (body []byte, ok bool) {
+	body, err := s.to.body(&e, payload)
+	if err == nil {
+		return body, true
+	}
+	problem := fmt.Sprintf("receiver %s has a template that fails for %s: %v", s.to.name, e.Type, err)
+	s.o.Alarms.RaiseFor(s.alarmKey()+"/template", problem, time.Hour)
+	e.Release = nil
+	body, err = s.to.body(&e, payload)
+	if err != nil {
+		s.drop(1, problem)
+	}
+	return body, err == nil
+}
+
 // deliver retries until the event is accepted or dropped. It returns false if ctx ends first.
 func (s *sender) deliver(ctx context.Context, e *event, payload []byte) bool {
-	body, err := s.to.body(e, payload)
-	if err != nil {
-		problem := fmt.Sprintf("receiver %s has a template that fails for %s: %v", s.to.name, e.Type, err)
-		s.o.Alarms.RaiseFor(s.alarmKey()+"/template", problem, time.Hour)
-		s.drop(1, problem)
+	body, ok := s.body(*e, payload)
+	if !ok {
 		return true
 	}
 	for attempt := 1; ; attempt++ {

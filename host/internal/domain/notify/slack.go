@@ -28,36 +28,69 @@ func slackSection(text string) slackObject {
 // slackMessage formats an event for an incoming webhook. Only the console link is markup,
 // so that a reason cannot mention a channel or disguise a link.
 func slackMessage(e *event) ([]byte, error) {
-	title, blocks := e.Summary, []slackObject(nil)
-	switch r := e.Release; {
-	case r != nil && e.Type == typeResolved:
-		title = strings.Replace(e.Summary, IncidentSource+" alarm resolved", "this alarm has ended", 1)
-		blocks = []slackObject{slackSection(clip("Now: " + r.Headline + ". " + r.Now))}
-	case r != nil:
-		title, blocks = e.Service+": "+r.Headline, releaseBlocks(r)
-	case strings.TrimSpace(e.Reason) != "":
-		blocks = []slackObject{slackSection(e.Reason)}
-	}
+	e.setTitle()
+	title, symbol := e.Title, ""
 	if e.Cluster != "" {
 		title = "[" + e.Cluster + "] " + title
 	}
-	footer := e.Timestamp.Format(time.RFC3339) + " · " + e.Actor + " · " + e.ID
-	heading := title // the message's plain text has no symbol, so that it starts with the service for keyword alerts
-	if e.Release != nil && e.Type != typeResolved {
-		heading = levelSymbols[e.Release.Level] + " " + title
+	var blocks []slackObject
+	var paragraphs []string // the same in Markdown
+	addText := func(text string) {
+		blocks, paragraphs = []slackObject{slackSection(text)}, []string{markdownText(text)}
 	}
-	if e.Release != nil && e.Source != IncidentSource && !headlineIsTheRollback(e) { // it may be about something more urgent
+	switch r := e.Release; {
+	case r != nil && e.Type == typeResolved:
+		addText(clip("Now: " + r.Headline + ". " + r.Now))
+	case r != nil:
+		symbol, blocks, paragraphs = r.symbol(), releaseBlocks(r), releaseParagraphs(r)
+	case strings.TrimSpace(e.Reason) != "":
+		addText(e.Reason)
+	}
+	footer := e.Timestamp.Format(time.RFC3339) + " · " + e.Actor + " · " + e.ID
+	if e.Release != nil && e.Source == "" && !headlineIsTheRollback(e) { // it may be about something more urgent
 		footer = e.Summary + " · " + footer
 	}
 	context := []slackObject{slackPlain(footer)}
 	if e.URL != "" {
-		context = append(context, slackObject{"type": "mrkdwn", "text": "<" + slackEscaper.Replace(e.URL) + "|Open in Dodona>"})
+		link := "<" + slackEscaper.Replace(e.URL) + "|Open in Dodona>"
+		context = append(context, slackObject{"type": "mrkdwn", "text": link})
+		paragraphs = append(paragraphs, link)
 	}
-	blocks = append([]slackObject{slackSection(heading)}, blocks...)
+	// Slack shows the blocks, and uses the text only for notifications. Mattermost shows only the text.
+	// That starts with the service, for keyword alerts.
+	blocks = append([]slackObject{slackSection(strings.TrimSpace(symbol + " " + title))}, blocks...)
+	paragraphs = append([]string{strings.TrimSpace(markdownText(title) + " " + symbol)}, paragraphs...)
 	return json.Marshal(slackObject{
-		"text": slackEscaper.Replace(title), "mrkdwn": false, "unfurl_links": false,
+		"text": strings.Join(paragraphs, "\n\n"), "mrkdwn": false, "unfurl_links": false,
 		"blocks": append(blocks, slackObject{"type": "context", "elements": context}),
 	})
+}
+
+// symbol is never that of mere information while users are failing.
+func (r *releaseInfo) symbol() string {
+	if r.UsersFailing && r.Level == "notice" {
+		return levelSymbols["warning"]
+	}
+	return levelSymbols[r.Level]
+}
+
+// markdownText also disarms a text, because Mattermost finds mentions and links in any message.
+func markdownText(text string) string { return disarm.Replace(slackEscaper.Replace(text)) }
+
+// releaseParagraphs omits a command that would not work after markdownText.
+func releaseParagraphs(r *releaseInfo) (paragraphs []string) {
+	for _, e := range r.Evidence {
+		paragraphs = append(paragraphs, "- "+markdownText(strings.TrimSuffix(e.Label+": "+e.Text+"; "+e.OldText, "; ")))
+	}
+	if r.Now != "" {
+		paragraphs = append(paragraphs, markdownText(r.Now))
+	}
+	for _, a := range r.Actions {
+		if len(a.Command) <= maxSlackCommand && markdownText(a.Command) == a.Command {
+			paragraphs = append(paragraphs, markdownText(a.Label)+":\n```\n"+a.Command+"\n```")
+		}
+	}
+	return paragraphs
 }
 
 // headlineIsTheRollback means that the event's own summary would add only the canary's last share,

@@ -44,8 +44,9 @@ func (r *receiver) body(e *event, payload []byte) ([]byte, error) {
 }
 
 func (r *receiver) render(e event) ([]byte, error) {
+	e.setTitle()
 	e.Summary, e.Reason, e.Actor = disarm.Replace(e.Summary), disarm.Replace(e.Reason), disarm.Replace(e.Actor)
-	e.Release = nil // its texts are not disarmed
+	e.Title, e.Release = disarm.Replace(e.Title), e.Release.disarmed()
 	var out bytes.Buffer
 	err := r.template.Execute(&out, e)
 	body := bytes.TrimSpace(out.Bytes())
@@ -64,7 +65,7 @@ func (r *receiver) render(e event) ([]byte, error) {
 }
 
 // setTemplate parses a template and tries it on every type of event that r receives, with
-// and without the optional fields.
+// and without the optional fields. That excludes the release; see sender.body.
 func (r *receiver) setTemplate(text string) (err error) {
 	if r.template, err = template.New("body").Parse(text); err != nil {
 		return fmt.Errorf("is invalid: %w", err)
@@ -76,7 +77,7 @@ func (r *receiver) setTemplate(text string) (err error) {
 	for _, eventType := range r.events {
 		for _, optional := range []string{"text", ""} {
 			if _, err := r.render(sampleEvent(eventType, optional)); err != nil && strings.Contains(err.Error(), "nil pointer") {
-				return fmt.Errorf("fails for %s, which lacks a field; guard it with {{with .Rollout}} or {{with .Flag}}, or list other events: %w", eventType, err)
+				return fmt.Errorf("fails for %s, which lacks a field; guard it with {{with .Rollout}}, {{with .Release}} or {{with .Flag}}, or list other events: %w", eventType, err)
 			} else if err != nil {
 				return fmt.Errorf("fails for %s: %w", eventType, err)
 			}

@@ -18,23 +18,31 @@ func (in *Input) command(verb string, args ...string) string {
 	return strings.Join(words, " ")
 }
 
-// offerWayBack adds the action that returns to a predecessor, or else says why there is none.
+// pinned returns a command that acts on whichever rollout is the newest. A message stays in a chat or on
+// a screen after the next release has begun, so the command names its own.
+func (in *Input) pinned(verb string, args ...string) string {
+	if id := in.Rollout.GetId(); id != "" {
+		args = append(args, "--rollout", id)
+	}
+	return in.command(verb, args...)
+}
+
+// offerWayBack adds the action that replaces f's variant with a predecessor, or else says why there is none.
 func (in *Input) offerWayBack(f *finding, predecessor string) {
+	back := &action{Variant: predecessor, Command: in.pinned("rollback", "--to", predecessor)}
 	switch {
+	case in.Outdated:
+		return
 	case predecessor == "":
 		f.now = append(f.now, "After a migration, only a fix helps")
+		return
 	case !in.runs(predecessor):
 		f.stopped = predecessor
-		f.actions = append(f.actions, &action{
-			Kind: donav1.ReleaseSummary_Action_KIND_GO_BACK_AND_START, Label: "Go back, then start " + predecessor, Variant: predecessor,
-			Command: in.command("rollback", "--to", predecessor),
-		})
+		back.Kind, back.Label = donav1.ReleaseSummary_Action_KIND_GO_BACK_AND_START, "Go back, then start "+predecessor+" to replace "+f.variant
 	default:
-		f.actions = append(f.actions, &action{
-			Kind: donav1.ReleaseSummary_Action_KIND_GO_BACK, Label: "Go back to " + predecessor, Variant: predecessor,
-			Command: in.command("rollback", "--to", predecessor),
-		})
+		back.Kind, back.Label = donav1.ReleaseSummary_Action_KIND_GO_BACK, "Go back to "+predecessor+" from "+f.variant
 	}
+	f.actions = append(f.actions, back)
 }
 
 // accept returns nil without differences, or if the command could not be shown as it is.
@@ -60,9 +68,9 @@ func (in *Input) tryAgain(variant string) *action {
 
 // control returns an action on the running rollout.
 func (in *Input) control(kind donav1.ReleaseSummary_Action_Kind, label, verb string) *action {
-	return &action{Kind: kind, Label: label, Variant: in.canary(), Command: in.command(verb)}
+	return &action{Kind: kind, Label: label, Variant: in.canary(), Command: in.pinned(verb)}
 }
 
 func (in *Input) abort() *action {
-	return in.control(donav1.ReleaseSummary_Action_KIND_ABORT, "Cancel the release", "abort")
+	return in.control(donav1.ReleaseSummary_Action_KIND_ABORT, "Cancel the release of "+in.canary(), "abort")
 }

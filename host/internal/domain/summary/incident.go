@@ -1,6 +1,7 @@
 package summary
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +17,8 @@ const (
 	controlDelay = time.Minute
 	// errorDelay lets the route that prints an error become suspected, so that both are one incident.
 	errorDelay = 2 * time.Minute
+	// outageDelay lets the outage's routes be announced first, so that it is announced once.
+	outageDelay = 2 * time.Minute
 	// startDelay lets an operator who has gone back to a stopped version start it. The hold is announced anyway.
 	startDelay = 2 * time.Minute
 )
@@ -33,6 +36,7 @@ type Incident struct {
 	Lapsed bool
 
 	aboutRoutes bool
+	alone       *donav1.ReleaseSummary // about the fault's own release only; nil = Summary
 }
 
 // A Topic is a part of an incident that deserves one announcement, such as a route.
@@ -45,19 +49,61 @@ type Topic struct {
 
 // IncidentOf describes the alarm that has the given texts.
 func IncidentOf(in Input, texts []string) Incident {
-	all := in.findings()
-	at := slices.IndexFunc(all, func(f *finding) bool { return len(f.topics) > 0 })
-	lead := in.fromText(texts[0]) // the records may have changed since the texts were read
-	if at >= 0 {
-		lead = all[at]
+	own, inherited := in.findings(), in.predecessorFindings()
+	fault, earlier := firstAlarm(own), firstAlarm(inherited)
+	if in.hasReplaced() {
+		earlier = nil
 	}
-	incident := Incident{Service: in.Status.GetService(), Release: in.Rollout.GetId(), Summary: in.render(lead, all), Texts: texts, Topics: lead.topics}
-	incident.aboutRoutes = lead.aboutRoutes
-	if errors := in.uncaughtErrors(); errors != nil {
-		incident.Covered = errors.topics
+	incident := Incident{Service: in.Status.GetService(), Release: in.Rollout.GetId(), Texts: texts}
+	switch {
+	case earlier != nil && (fault == nil || earlier.level > fault.level):
+		fault, incident.alone = earlier, in.render(earlier, inherited, nil)
+		incident.Summary = incident.alone
+		if in.live() {
+			incident.Summary = in.render(own[0], own, earlier)
+			incident.Summary.Level = incident.alone.Level // a hold has an event of its own
+		}
+	case fault == nil: // the records may have changed since the texts were read
+		fault = in.fromText(texts[0])
+		incident.Summary = in.render(fault, own, nil)
+	default:
+		incident.Summary, incident.alone = in.render(fault, own, earlier), in.render(fault, own, nil)
+	}
+	incident.Topics, incident.aboutRoutes = slices.Clone(fault.topics), fault.aboutRoutes
+	if alsoWorse := earlier != nil && earlier != fault && earlier.level == fault.level; alsoWorse {
+		incident.Topics = append(incident.Topics, earlier.topics...)
+	}
+	incident.Covered = in.coveredTopics()
+	if in.inOutage() { // which a notice has not announced
+		outage := topic(failed, outageDelay, "outage")
+		incident.Covered = append(incident.Covered, outage)
+		if in.Outage == nil { // or it has an alarm of its own
+			incident.Topics = append(incident.Topics, outage)
+		}
 	}
 	return incident
 }
+
+// firstAlarm returns the first finding that raises an alarm, or nil.
+func firstAlarm(all []*finding) *finding {
+	if at := slices.IndexFunc(all, func(f *finding) bool { return len(f.topics) > 0 }); at >= 0 {
+		return all[at]
+	}
+	return nil
+}
+
+// coveredTopics returns the uncaught errors of the newest release and of its predecessor.
+func (in *Input) coveredTopics() (topics []Topic) {
+	p := *in
+	p.earlier = true
+	for _, f := range applicable(in.uncaughtErrors, p.uncaughtErrors) {
+		topics = append(topics, f.topics...)
+	}
+	return topics
+}
+
+// Headline names the incident's fault. That of Summary may start with a later release.
+func (i Incident) Headline() string { return cmp.Or(i.alone, i.Summary).GetHeadline() }
 
 // Lapse turns an incident that has ended before it was announced into a notice. A route that fails half of
 // the time is suspected only now and then, and would otherwise never be announced.
@@ -65,9 +111,10 @@ func (i Incident) Lapse() (_ Incident, worthANotice bool) {
 	if !i.aboutRoutes {
 		return i, false
 	}
-	s := &donav1.ReleaseSummary{Level: notice, Variant: i.Summary.Variant, Headline: "for a moment: " + i.Summary.Headline, Details: i.Summary.Details}
-	s.Evidence = slices.Clone(i.Summary.Evidence)
-	i.Summary = fit(s, []string{"That has ended within a minute, and Dodona keeps watching"})
+	was := cmp.Or(i.alone, i.Summary)
+	s := &donav1.ReleaseSummary{Level: notice, Variant: was.Variant, Headline: "for a moment: " + was.Headline, Details: was.Details}
+	s.Evidence = slices.Clone(was.Evidence)
+	i.Summary, i.alone = fit(s, []string{"That has ended within a minute, and Dodona keeps watching"}), nil
 	i.Topics, i.Covered, i.Lapsed = []Topic{topic(notice, 0, "lapsed", i.Topics[0].Key)}, nil, true
 	return i, true
 }

@@ -59,11 +59,11 @@ func (in *Input) compared() (lines []*evidence) {
 			passed = append(passed, c.Name)
 		}
 	}
-	switch a := in.assessment(); {
-	case a.People > 0:
-		parts = append(parts, count(a.Compared, "request")+" from "+count(a.People, "user"))
-	case a.Compared > 0:
-		parts = append(parts, count(a.Compared, "request"))
+	a, inStep := in.assessment(), in.Status.CanaryRequests+in.Status.CanaryAbandoned
+	switch {
+	case a.Compared+a.Failed > 0:
+		parts = append(parts, comparedRequests(a))
+	case inStep > 0: // the old version had none beside them
 	case len(parts) > 0 && in.live():
 		parts = append(parts, "no requests yet")
 	case len(parts) > 0 && len(in.Rollout.AnalysisState) > 0:
@@ -73,13 +73,29 @@ func (in *Input) compared() (lines []*evidence) {
 		lines = append(lines, &evidence{Label: "Compared", Text: strings.Join(parts, ", then ")})
 	}
 	lines = append(lines, in.consoleErrors()...)
-	if requests := in.Status.CanaryRequests; len(parts) == 0 && requests > 0 {
-		lines = append(lines, &evidence{Label: "Latest step", Text: fmt.Sprintf("%d of %s failed", in.Status.CanaryErrors, count(requests, "request"))})
+	hasFurtherFailures := in.Status.CanaryErrors > a.Failed || in.Status.CanaryAbandoned > 0
+	if inStep > 0 && (a.Compared+a.Failed == 0 || hasFurtherFailures) {
+		result := fmt.Sprintf("%d of %s failed", in.Status.CanaryErrors, count(inStep, "request"))
+		if abandoned := in.Status.CanaryAbandoned; abandoned > 0 {
+			result += fmt.Sprintf(", and callers gave up on %d", abandoned)
+		}
+		lines = append(lines, &evidence{Label: "Latest step", Text: result})
 	}
 	if len(passed) > 0 {
 		lines = append(lines, &evidence{Label: "Passed", Text: passed[0] + andOthers(len(passed), "check")})
 	}
 	return lines
+}
+
+func comparedRequests(a comparison.Assessment) string {
+	text := count(a.Compared+a.Failed, "request")
+	if a.People > 0 {
+		text += " from " + count(a.People, "user")
+	}
+	if a.Failed > 0 {
+		text += fmt.Sprintf(", of which %d failed", a.Failed)
+	}
+	return text
 }
 
 // maxConsoleWords leaves room for the evidence that follows.
@@ -178,6 +194,9 @@ func (in *Input) withdrawal() *finding {
 		return nil
 	}
 	f.level, f.headline = failed, in.describeRollback()
+	if r.CancelledVariant != "" {
+		f.now = append(f.now, "That also ended the release of "+r.CancelledVariant)
+	}
 	recent := in.Now.Sub(units.FromMS(r.EndedMs)) < rollbackAttention
 	f.attention = recent && !r.ByOperator && !in.Past
 	switch {
@@ -223,11 +242,15 @@ func (in *Input) describeRollback() string {
 	}
 	difference := cmp.Or(in.Status.Difference, cmp.Or(in.Status.Differences...))
 	symptom, route := splitDifference(difference)
+	rehearsed := breached >= 0 && in.Status.Analysis[breached].Provider == rehearsal.Provider
+	lostContent := symptom == classify.Empty.String() || r.LostContent
 	switch {
 	case r.ByOperator:
 		return variant + " was rolled back on request"
-	case route == "" && breached >= 0 && in.Status.Analysis[breached].Provider == rehearsal.Provider:
+	case rehearsed && route == "":
 		return outcome + ", because it failed the rehearsal"
+	case rehearsed && lostContent:
+		return outcome + ", because " + route + " has lost its content"
 	case difference != "":
 		return outcome + ", because " + clause(route, verbOf(symptom).past)
 	case breached >= 0 && in.Status.Analysis[breached].Provider == verdict.Provider:
@@ -248,6 +271,7 @@ func (in *Input) deferredWithdrawal() *finding {
 	}
 	f := &finding{
 		level: failed, variant: in.canary(), attention: true, evidence: []*evidence{in.cause()},
+		failing:  !r.ByOperator && r.Deferred == donav1.RolloutStatus_STATE_ROLLED_BACK,
 		headline: in.canary() + " should be rolled back, but " + in.stable() + " cannot serve",
 		now:      []string{"The traffic returns as soon as " + in.stable() + " works", "Start or repair " + in.stable() + ", or release a fix"},
 		actions:  []*action{in.report(in.canary())}, topics: []Topic{topic(failed, 0, r.Id, "deferred")},
@@ -272,11 +296,11 @@ func (in *Input) deferredWithdrawal() *finding {
 // undoneRollback describes a version that has got its traffic back after a rollback.
 func (in *Input) undoneRollback() *finding {
 	b := in.History.GetBakeRollback()
-	if b.GetAlarm() == "" || !slices.Contains(in.Status.GetWarnings(), b.Alarm) {
+	if b.GetAlarm() == "" || !slices.Contains(in.Status.GetWarnings(), b.Alarm) || !in.describes(b.Rejected, b.Restored) {
 		return nil
 	}
 	f := &finding{
-		level: failed, variant: b.Rejected, attention: true, headline: strings.TrimSuffix(firstClause(b.Alarm), ", so release a fix"),
+		level: failed, variant: b.Rejected, attention: true, failing: true, headline: strings.TrimSuffix(firstClause(b.Alarm), ", so release a fix"),
 		now:     []string{in.serving(), "It still has its own fault, and Dodona moves no traffic again", "Release a fix"},
 		actions: []*action{in.report(b.Rejected)}, topics: []Topic{topic(failed, 0, b.RolloutId, "undone")},
 	}
@@ -309,6 +333,7 @@ func (in *Input) noInstance() *finding {
 			in.offerWayBack(f, other)
 		}
 	default:
+		f.failing = true
 		f.now = []string{"Start " + variant + " again, or release another version"}
 	}
 	return f

@@ -4,9 +4,11 @@
 package summary
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -32,6 +34,9 @@ type Input struct {
 	StepsLeft time.Duration
 	Now       time.Time
 	Service
+
+	// earlier selects what is known about the versions before the rollout's; see predecessor.go.
+	earlier bool
 }
 
 // Service has the facts that a rollout's record lacks. If it is zero, the rollout is the service's
@@ -40,6 +45,8 @@ type Service struct {
 	History *statev1.VariantHistory
 	// Past means that a later rollout or an operator has moved the traffic since.
 	Past bool
+	// Outdated means that the service has a newer rollout. Then Past is set too.
+	Outdated bool
 	// Rolling means that the traffic follows the numbers of pods, which a rolling update is changing.
 	Rolling bool
 	// Running lists the variants that can serve. It is nil if that is unknown.
@@ -49,6 +56,8 @@ type Service struct {
 	SuccessorAlarm string
 	Blocker        string // why releases wait after a restore
 	Outage         *donav1.Outage
+	// Recent has the requests of the last minute. It is zero unless the release has trouble.
+	Recent tally.Rate
 	// Exception is a variant that serves all callers in Boundaries, because the intended one has no endpoint there.
 	Exception  string
 	Boundaries []string
@@ -64,58 +73,66 @@ type finding struct {
 	actions   []*action
 	stopped   string // see ReleaseSummary.stopped_predecessor
 	attention bool
+	failing   bool    // see ReleaseSummary.users_failing
 	topics    []Topic // empty unless it raises an alarm
+	// past is a clause about a variant that has been replaced since, such as "POST /save failed".
+	past string
+	// testedOn is the variant that a running test may return the traffic to.
+	testedOn string
 	// aboutRoutes means that the topics are routes.
 	aboutRoutes bool
 	// secondary means that its evidence is also shown under another finding's headline.
 	secondary bool
-	// minor means that it does not lead while another variant is being released.
+	// minor means that it is only evidence if it is about the predecessor.
 	minor bool
 }
 
-// findings returns what applies, with the most urgent first.
+// findings returns what applies to the newest release, with the most urgent first.
 func (in *Input) findings() []*finding {
-	var all, last []*finding
-	for _, describe := range []func() *finding{
+	return applicable(
 		in.deferredWithdrawal, in.undoneRollback, in.noInstance,
 		in.worseRoutes, in.failingSuccessor, in.breachedChecks, in.outage,
 		in.restoreBlocker, in.unknownWarning, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease,
 		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedFailures,
 		in.awaitedBoundary, in.boundaryOnStandby, in.progress,
-	} {
-		switch f := describe(); {
-		case f == nil:
-		case f.minor && in.live() && f.variant != in.canary():
-			last = append(last, f)
-		default:
+	)
+}
+
+func applicable(descriptions ...func() *finding) (all []*finding) {
+	for _, describe := range descriptions {
+		if f := describe(); f != nil {
 			all = append(all, f)
 		}
 	}
-	return append(all, last...)
+	return all
 }
 
 // Of returns the summary of a release.
 func Of(in Input) *donav1.ReleaseSummary {
-	all := in.findings()
-	return in.render(all[0], all)
+	own, inherited := in.findings(), in.predecessorFindings()
+	return in.render(own[0], own, cmp.Or(inherited...))
 }
 
-func (in *Input) render(lead *finding, all []*finding) *donav1.ReleaseSummary {
-	s := &donav1.ReleaseSummary{
-		Level: lead.level, Variant: lead.variant, Headline: lead.headline, Stage: in.stage(),
-		StoppedPredecessor: lead.stopped, Details: in.details(), NeedsAttention: in.Outage != nil,
-	}
-	s.MinSecondsLeft = uint32(in.StepsLeft.Seconds())
-	s.Evidence = slices.Clone(lead.evidence)
-	for _, f := range all {
-		s.NeedsAttention = s.NeedsAttention || f.attention
-		if f != lead && f.secondary && f.variant == lead.variant {
-			s.Evidence = append(s.Evidence, f.evidence...)
+// render takes the findings of the lead's release, and the worst one of its predecessor, or nil.
+func (in *Input) render(lead *finding, all []*finding, inherited *finding) *donav1.ReleaseSummary {
+	f := *lead
+	f.evidence = slices.Clone(lead.evidence)
+	f.actions = slices.DeleteFunc(slices.Clone(lead.actions), func(a *action) bool { return a == nil })
+	for _, other := range all {
+		f.attention, f.failing = f.attention || other.attention, f.failing || other.failing
+		if other != lead && other.secondary && other.variant == lead.variant {
+			f.evidence = append(f.evidence, other.evidence...)
 		}
 	}
-	s.Actions = slices.DeleteFunc(slices.Clone(lead.actions), func(a *action) bool { return a == nil })
-	s.Actions = s.Actions[:min(len(s.Actions), maxActions)]
-	return fit(s, lead.now)
+	if inherited != nil {
+		in.addPredecessor(&f, inherited)
+	}
+	in.rank(&f)
+	return fit(&donav1.ReleaseSummary{
+		Level: f.level, UsersFailing: f.failing, NeedsAttention: f.attention, Variant: f.variant, Headline: f.headline,
+		Evidence: f.evidence, Actions: f.actions[:min(len(f.actions), maxActions)], StoppedPredecessor: f.stopped,
+		Stage: in.stage(), MinSecondsLeft: uint32(in.StepsLeft.Seconds()), Details: in.details(),
+	}, f.now)
 }
 
 // details returns the warnings and alarms that the findings stand for.
@@ -134,6 +151,11 @@ func (in *Input) warnings() []string {
 
 // concerns returns those of the release that match.
 func (in *Input) concerns(match func(*statev1.Concern) bool) []*statev1.Concern {
+	return in.allConcerns(func(c *statev1.Concern) bool { return match(c) && in.describes(c.Variant, c.Control) })
+}
+
+// allConcerns includes those of its predecessor.
+func (in *Input) allConcerns(match func(*statev1.Concern) bool) []*statev1.Concern {
 	return slices.DeleteFunc(slices.Clone(in.History.GetSuspicions().GetConcerns()), func(c *statev1.Concern) bool {
 		return !match(c) || !slices.Contains(in.Status.GetWarnings(), c.Warning)
 	})

@@ -54,7 +54,7 @@ POST /notes/new fails on v2 for 4 users
 POST /notes/new | v2: 9 of 10 requests failed (500) | v1: 3 of 3 requests worked
 New error | KeyError at views.py:12 in save, 9 times | v1: never
 v2 serves everyone. Users who try again get v1, and Dodona rolls back if it works.
-Go back to v1 | dona rollout rollback web --to v1
+Go back to v1 from v2 | dona rollout rollback web --to v1 --rollout r1
 Accept as intended | dona rollout accept web --variant v2 --difference 'failure:POST /notes/new'`
 	if strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), want)

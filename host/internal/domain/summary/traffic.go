@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -29,14 +30,16 @@ func (in *Input) routesOf(match func(*statev1.Concern) bool) []*statev1.Concern 
 // aboutRoutes begins the finding of some concerns. Each is a topic while it continues.
 func (in *Input) aboutRoutes(level donav1.ReleaseSummary_Level, routes []*statev1.Concern) *finding {
 	f := &finding{level: level, variant: routes[0].Variant, now: []string{in.serving()}, secondary: true}
+	f.past = routeClause(routes[0], verbOf(symptomOf(routes[0])).past)
 	for _, c := range routes {
 		f.evidence = append(f.evidence, routeEvidence(c))
+		f.failing = f.failing || failsUsers(c)
 		if continues(c) {
 			f.topics = append(f.topics, topic(level, delayOf(c), c.Variant, identityOf(c)))
 			f.aboutRoutes = true
 		}
 	}
-	if hint := hashHint(routes[0].Subject); hint != "" {
+	if hint := hashHint(cmp.Or(routes[0].Subject, cmp.Or(routes[0].Routes...))); hint != "" {
 		f.evidence = slices.Insert(f.evidence, 1, &evidence{Label: "Hash", Text: hint})
 	}
 	return f
@@ -86,6 +89,14 @@ func symptomOf(c *statev1.Concern) string {
 	return symptom
 }
 
+// routeClause is clause for a concern. One about the whole service keeps the names of its routes.
+func routeClause(c *statev1.Concern, predicate string) string {
+	if len(c.Routes) > 1 {
+		return c.Routes[0] + andOthers(len(c.Routes), "route") + " " + ofRequests(predicate)
+	}
+	return clause(cmp.Or(c.Subject, cmp.Or(c.Routes...)), predicate)
+}
+
 func forUsers(c *statev1.Concern) string {
 	if c.Clients == 0 {
 		return ""
@@ -108,21 +119,37 @@ func routeEvidence(c *statev1.Concern) *evidence {
 	}
 	symptom := classify.ParseSymptom(c.Symptom)
 	predicate := ofRequests(classify.Predicate(symptom, c.Code))
-	e.Text = fmt.Sprintf("%s: %d of %s %s", c.Variant, c.Failed, count(c.Failed+c.Worked, "request"), predicate)
-	onControl := count(c.ControlFailed+c.ControlWorked, "request")
+	noun := "request"
+	if c.Sampled {
+		noun = "sampled request"
+	}
+	e.Text = fmt.Sprintf("%s: %d of %s %s", c.Variant, c.Failed, count(c.Failed+c.Worked+c.OtherErrors, noun), predicate)
+	e.Text += andOtherErrors(c.OtherErrors)
+	onControl, didLikewise := c.ControlFailed+c.ControlWorked+c.ControlOtherErrors, "failed"
+	if symptom == classify.Slow {
+		didLikewise = "were slow or failed"
+	}
 	switch {
 	case c.Shared && c.ControlFailed > 0:
-		e.OldText = fmt.Sprintf("%s: %d of %s failed too", c.Control, c.ControlFailed, onControl)
+		e.OldText = fmt.Sprintf("%s: %d of %s %s too", c.Control, c.ControlFailed, count(onControl, "request"), didLikewise)
+		e.OldText += andOtherErrors(c.ControlOtherErrors)
 	case c.Shared:
 		e.OldText = c.Control + ": failed at that time too"
-	case c.ControlFailed+c.ControlWorked > 0:
-		e.OldText = fmt.Sprintf("%s: %d of %s worked", c.Control, c.ControlWorked, onControl)
+	case onControl > 0:
+		e.OldText = fmt.Sprintf("%s: %d of %s worked", c.Control, c.ControlWorked, count(onControl, "request"))
 	case c.WorkedBefore:
 		e.OldText = c.Control + ": worked before; not compared yet"
 	default:
 		e.OldText = c.Control + ": no result"
 	}
 	return e
+}
+
+func andOtherErrors(n uint32) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", and %d had another error", n)
 }
 
 func (in *Input) worseRoutes() *finding {
@@ -132,9 +159,12 @@ func (in *Input) worseRoutes() *finding {
 	}
 	worst := routes[0]
 	f := in.aboutRoutes(warning, routes)
-	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes)
+	f.headline = routeClause(worst, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes)
 	f.attention = true
 	f.now = append(f.now, in.nextStep(worst))
+	if worst.Tested {
+		f.testedOn = worst.Control
+	}
 	in.offerWayBack(f, worst.Predecessor)
 	f.actions = append(f.actions, in.acceptRoute(worst))
 	return f
@@ -143,10 +173,10 @@ func (in *Input) worseRoutes() *finding {
 // nextStep says what the host does about a route that looks worse.
 func (in *Input) nextStep(c *statev1.Concern) string {
 	switch {
-	case c.Tested:
-		return "Users who try again get " + c.Control + ", and Dodona rolls back if it works"
 	case c.Obstacle != "":
 		return "Dodona will not roll back, because " + c.Obstacle
+	case c.Tested:
+		return "Users who try again get " + c.Control + ", and Dodona rolls back if it works"
 	case c.Variant == in.canary() && in.Rollout.GetState() == donav1.RolloutStatus_STATE_HOLDING:
 		return "The release is on hold, without proof for a rollback"
 	}
@@ -160,7 +190,7 @@ func (in *Input) sharedFaults() *finding {
 	}
 	worst := routes[0]
 	f := in.aboutRoutes(notice, routes)
-	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on both versions" + forUsers(worst) + alsoRoutes(routes)
+	f.headline = routeClause(worst, verbOf(symptomOf(worst)).present) + " on both versions" + forUsers(worst) + alsoRoutes(routes)
 	advice := sharedAdvice
 	if mayBeLogout := worst.Symptom == classify.Denied.String() || worst.Symptom == classify.Redirect.String(); mayBeLogout {
 		advice = "The release is the cause only if it has logged users out, so check that both versions share their sessions"
@@ -179,7 +209,7 @@ func (in *Input) excusedRoutes() *finding {
 	}
 	worst := routes[0]
 	f := in.aboutRoutes(notice, routes)
-	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes)
+	f.headline = routeClause(worst, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes)
 	f.minor = true
 	f.now = append(f.now, worst.Excuse, "Dodona keeps watching")
 	f.actions = []*action{in.acceptRoute(worst)}
@@ -199,7 +229,7 @@ func (in *Input) endedFailures() *finding {
 	if worst.Shared {
 		where = " on both versions"
 	}
-	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).past) + where + " until " + clock(worst.EndedUnix)
+	f.headline = f.past + where + " until " + clock(worst.EndedUnix)
 	if worst.Recovered {
 		f.now = append(f.now, "Requests have worked since")
 	} else {
@@ -215,18 +245,35 @@ func (in *Input) endedFailures() *finding {
 // failingSuccessor applies if no route explains the failures, for example without the compare gate.
 func (in *Input) failingSuccessor() *finding {
 	standby := in.Replaced
-	if standby == nil || len(in.concerns(continues)) > 0 {
+	if standby == nil || !in.describes(standby.FailingSuccessor, standby.Variant) || len(in.concerns(continues)) > 0 {
 		return nil
 	}
-	variant := standby.FailingSuccessor
+	variant, symptom := standby.FailingSuccessor, standby.FailingSymptomName
 	result := cmp.Or(standby.FailingSymptom, "far more of its latest requests failed than before its promotion")
 	f := &finding{
-		level: warning, variant: variant, headline: variant + " is failing requests", attention: true,
+		level: warning, variant: variant, attention: true, failing: symptom != classify.Slow.String(),
 		evidence: []*evidence{{Label: "All routes", Text: variant + ": " + result, OldText: standby.Variant + ": not compared yet"}},
 		now:      []string{in.serving(), "Dodona has no proof that the release is the cause"},
 		topics:   []Topic{topic(warning, controlDelay, variant, "")},
+		past:     clause("", verbOf(symptom).past),
 	}
-	in.offerWayBack(f, standby.Variant)
+	switch {
+	case standby.FailingSymptom == "":
+		f.headline, f.past = variant+" is failing requests", "requests failed"
+	case symptom == classify.Slow.String():
+		f.headline = variant + " is slow"
+	default:
+		f.headline = clause("", verbOf(symptom).present) + " on " + variant
+	}
+	isNewest, checksRun := variant == in.canary(), in.Status.GetAfterPromotion().GetState() == donav1.AfterPromotionStatus_STATE_RUNNING
+	if isNewest && !checksRun && !comparison.Selected(in.Rollout.GetSpec()) {
+		f.now = append(f.now, "It will not roll back by itself, because that requires the compare gate")
+	}
+	predecessor := standby.Variant
+	if isNewest && slices.Contains(in.Status.GetAccepted(), comparison.Migration) {
+		predecessor = ""
+	}
+	in.offerWayBack(f, predecessor)
 	f.actions = append(f.actions, in.report(variant))
 	return f
 }

@@ -15,7 +15,7 @@ import (
 
 const (
 	// MaxWords limits a summary, without its commands and details.
-	MaxWords    = 60
+	MaxWords    = 64
 	maxEvidence = 3
 	maxBytes    = 400 // of each string
 
@@ -169,6 +169,8 @@ func ofRequests(predicate string) string {
 	switch first {
 	case "is":
 		first = "are"
+	case "has":
+		first = "have"
 	case "was":
 		first = "were"
 	default:

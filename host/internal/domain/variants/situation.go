@@ -3,9 +3,13 @@ package variants
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
+	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
+	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -26,7 +30,7 @@ func (m *Manager) Situation(tx store.ReadTx, service string, r *statev1.Rollout)
 		s.Running[variant] = endpoints > 0 && !isStopping
 	}
 	if r.GetId() != l.rollout.GetId() {
-		s.Past = true
+		s.Past, s.Outdated = true, true
 		return s, nil
 	}
 	s.Past = !l.rollingOut() && l.weights.GetRolloutId() != r.GetId()
@@ -37,7 +41,25 @@ func (m *Manager) Situation(tx store.ReadTx, service string, r *statev1.Rollout)
 	} else {
 		s.Blocker = alarm
 	}
+	hasTrouble := len(l.Suspicions.GetConcerns()) > 0 || s.Replaced != nil || r.GetSharedFault()
+	if err == nil && hasTrouble {
+		s.Recent, err = m.recentFailures(tx, l)
+	}
 	return s, err
+}
+
+// recentFailures counts the calls of the last minute, to all variants that have traffic.
+func (m *Manager) recentFailures(tx store.ReadTx, l *lineup) (recent tally.Rate, err error) {
+	for _, variant := range l.withRequests() {
+		w, err := calls.LoadWindow(tx, l.service, variant)
+		if err != nil {
+			return recent, err
+		}
+		for _, second := range verdict.OutcomesAfter(w, m.WallClock().Add(-time.Minute).Unix()) {
+			recent = recent.Plus(second)
+		}
+	}
+	return recent, nil
 }
 
 // alarmTexts returns the conditions of a service that continue. A test is a part of another one.

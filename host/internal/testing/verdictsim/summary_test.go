@@ -40,7 +40,7 @@ func (s *simulation) take(kind donav1.ReleaseSummary_Action_Kind, command string
 	s.t.Helper()
 	offered := s.summary()
 	at := slices.IndexFunc(offered.Actions, func(a *donav1.ReleaseSummary_Action) bool { return a.Kind == kind })
-	if at < 0 || offered.Actions[at].Command != command {
+	if at < 0 || strings.TrimSuffix(offered.Actions[at].Command, " --rollout "+s.detail().Status.Id) != command {
 		s.t.Fatalf("the summary does not offer %s: %v", command, offered)
 	}
 	a := offered.Actions[at]
@@ -139,23 +139,26 @@ func TestBrokenSaveIsOneIncident(t *testing.T) {
 }
 
 func TestSharedFaultAdvisesNoRollback(t *testing.T) {
-	for name, fails := range map[string]func(*exchange) bool{
-		"one route":         func(x *exchange) bool { return x.path == savePath },
-		"the whole service": func(*exchange) bool { return true },
+	for name, c := range map[string]struct {
+		fails func(*exchange) bool
+		level string
+	}{
+		"one route":         {func(x *exchange) bool { return x.path == savePath }, "notice"},
+		"the whole service": {func(*exchange) bool { return true }, "failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			teamSite(t, withBake, func(t *testing.T, s *simulation) {
 				s.awaitPromotion(canary)
-				s.release.respond = func(x *exchange) { x.failIf(fails(x)) }
+				s.release.respond = func(x *exchange) { x.failIf(c.fails(x)) }
 				s.sendTraffic(4*time.Minute, always)
-				shared := s.awaitSummary(0, "notice: .* on both versions")
+				shared := s.awaitSummary(0, c.level+": .* on both versions")
 				onlyReport := len(shared.Actions) == 1 && shared.Actions[0].Kind == donav1.ReleaseSummary_Action_KIND_REPORT
 				if !onlyReport || strings.Contains(strings.Join(shared.Details, ""), "dona rollout rollback") {
 					t.Errorf("got %v", shared)
 				}
 				s.release.respond = nil
 				s.sendTraffic(8*time.Minute, always)
-				s.expectNotified("rollout.promote ok, alarm.raised notice, alarm.resolved (ok|notice)")
+				s.expectNotified("rollout.promote ok, alarm.raised " + c.level + ", alarm.resolved (ok|notice)")
 			})
 		})
 	}

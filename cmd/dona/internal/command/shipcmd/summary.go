@@ -27,7 +27,7 @@ func (r *release) adaptSummary(summary *donav1.ReleaseSummary) {
 		summary.Actions = summary.Actions[:min(len(summary.Actions), maxActions)]
 	}
 	// The units of a rejected version have stopped, and only dona ship starts them again.
-	rejected := summary.GetLevel() == donav1.ReleaseSummary_LEVEL_FAILED
+	rejected := summary.GetLevel() == donav1.ReleaseSummary_LEVEL_FAILED && !summary.GetUsersFailing()
 	for _, action := range summary.GetActions() {
 		switch kind := action.GetKind(); {
 		case kind == donav1.ReleaseSummary_Action_KIND_GO_BACK: // also starts that version, and checks the site

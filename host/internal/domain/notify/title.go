@@ -1,0 +1,58 @@
+package notify
+
+import (
+	"cmp"
+	"strings"
+)
+
+// alarmTitles describes each source of alarms. A source is an internal name, which only scripts should see.
+var alarmTitles = map[string]string{
+	"adoption":        "the adopted store has not been released",
+	"archive":         "audit entries cannot be archived",
+	"audit":           "the audit log is corrupt",
+	"certificate":     "a certificate needs attention",
+	"check":           "too many targets fail their health checks",
+	"cluster":         "a host of the cluster needs attention",
+	"cluster-plugins": "a cluster plugin needs attention",
+	"controller":      "a controller needs attention",
+	"crossing":        "a call has crossed a boundary",
+	"identity":        "the CA or an identity needs attention",
+	"kubernetes":      "Kubernetes authentication needs attention",
+	"last_resort":     "the intended version has no eligible instance",
+	"notify":          "a receiver does not get its notifications",
+	outageSource:      "almost all requests fail",
+	"plugins":         "a plugin needs attention",
+	"pool":            "a routing has no usable proxy",
+	"region":          "an endpoint's region needs attention",
+	"residency":       "a caller's region needs attention",
+	IncidentSource:    "the release needs attention",
+	"session":         "too many endpoints were lost at the same time",
+	"snapshot":        "a snapshot is incomplete",
+	"store":           "the store needs attention",
+	"supply":          "a proxy list needs attention",
+}
+
+const outageSource = "outage"
+
+// setTitle gives an event its human-readable title, unless it has one. An event that a host up to
+// 0.8.0 has queued has none.
+func (e *event) setTitle() {
+	switch {
+	case e.Title != "":
+	case e.Release != nil && e.Type != typeResolved:
+		e.Title = e.Service + ": " + e.Release.Headline
+	case strings.HasPrefix(e.Type, "alarm."):
+		e.Title = e.alarmTitle("")
+	default:
+		e.Title = e.Summary
+	}
+}
+
+// alarmTitle accepts an empty headline.
+func (e *event) alarmTitle(headline string) string {
+	title := cmp.Or(headline, alarmTitles[e.Source], "an alarm needs attention")
+	if e.Type == typeResolved {
+		title = "this alarm has ended: " + title
+	}
+	return cmp.Or(e.Service, "Dodona") + ": " + title
+}
