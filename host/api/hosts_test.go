@@ -24,7 +24,8 @@ import (
 // and writes nothing any more.
 type gate struct {
 	store.Store
-	shut atomic.Bool
+	shut       atomic.Bool
+	unreadable atomic.Bool // reads fail as they do while a store server is down
 }
 
 func (g *gate) Update(ctx context.Context, d store.Durability, fn func(store.Tx) error) error {
@@ -37,6 +38,9 @@ func (g *gate) Update(ctx context.Context, d store.Durability, fn func(store.Tx)
 func (g *gate) View(ctx context.Context, fn func(store.ReadTx) error) error {
 	if g.shut.Load() {
 		return store.ErrClosed
+	}
+	if g.unreadable.Load() {
+		return store.ErrUnavailable
 	}
 	return g.Store.View(ctx, fn)
 }

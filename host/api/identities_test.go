@@ -211,6 +211,10 @@ func TestOtherObjects(t *testing.T) {
 			s, err := donav1.NewControlPlaneClient(conn).WatchIngress(ctx(t), &donav1.WatchIngressRequest{CallerService: name})
 			return recv(s, &donav1.IngressRules{}, err)
 		}, codes.OK},
+		donav1.Sharing_WatchCallers_FullMethodName: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			s, err := donav1.NewSharingClient(conn).WatchCallers(ctx(t), &donav1.WatchCallersRequest{Service: name})
+			return recv(s, &donav1.CallerList{}, err)
+		}, codes.OK},
 		donav1.ControlPlane_GetDrainStatus_FullMethodName: {web, "web", [2]string{"api", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			_, err := donav1.NewControlPlaneClient(conn).GetDrainStatus(ctx(t), &donav1.GetDrainStatusRequest{Service: name, EndpointId: "a"})
 			return err

@@ -57,7 +57,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid SyncPlugins ReadPluginArtifact ListProbeConfigs"
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
-		watches  = "WatchConfig WatchIngress GetDrainStatus WatchVariant "
+		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
 		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
 		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability ListRegions GetAttestationIndex ListRecentFlows "
 		deployer = reads + "Apply SetFlag RevertFlag EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "

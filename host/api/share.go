@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
@@ -22,6 +23,8 @@ func (s *ControlPlane) SetSharedService(ctx context.Context, req *donav1.SetShar
 	return &donav1.Empty{}, s.Plane.SetShared(ctx, actor(ctx), req)
 }
 
+const sharingRetry = time.Second
+
 // errNotShared does not say whether the service exists.
 var errNotShared = refusal.New(refusal.Denied, "this service is not shared with the caller in its region; an operator can grant access with dona share set")
 
@@ -32,10 +35,29 @@ type watches struct {
 	open map[string]map[*watch]struct{}
 }
 
-// watch is one open watch and on whose behalf it is.
+// watch is an open stream that depends on a service's sharing rule: a caller's watch of the
+// snapshots, or a server's watch of its callers.
 type watch struct {
-	service, caller, region string
-	end                     context.CancelCauseFunc
+	service string
+
+	// Of a caller.
+	caller, region string
+	end            context.CancelCauseFunc
+
+	// Of a server. It has a token if sharings may have a newer rule.
+	reread chan struct{}
+}
+
+// apply ends a caller's watch if the rule excludes it, or wakes a server's watch.
+func (a *watch) apply(shared *donav1.SharedService) {
+	if a.reread != nil {
+		select {
+		case a.reread <- struct{}{}:
+		default:
+		}
+	} else if !service.MayWatch(shared, a.caller, a.region) {
+		a.end(errNotShared)
+	}
 }
 
 func (w *watches) add(a *watch) {
@@ -142,18 +164,7 @@ func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRe
 	// Known before the look: a change after the look finds it.
 	s.watches.add(a)
 	leave = func() { s.watches.remove(a); end(nil) }
-	var shared *donav1.SharedService
-	var revision uint64
-	err = s.Store.View(ctx, func(tx store.ReadTx) (err error) {
-		revision = tx.Revision()
-		shared, err = s.Plane.Shared(tx, req.Service)
-		return err
-	})
-	if err == nil {
-		s.sharings.note(req.Service, shared, revision)
-	} else if last, known := s.sharings.get(req.Service); known && (errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrForeign)) {
-		shared, err = last, nil
-	}
+	shared, _, err := s.readSharing(ctx, req.Service)
 	if err == nil && !service.MayWatch(shared, a.caller, a.region) {
 		err = errNotShared
 	}
@@ -162,6 +173,26 @@ func (s *ControlPlane) admitWatch(ctx context.Context, req *donav1.WatchConfigRe
 		return nil, nil, err
 	}
 	return ctx, leave, nil
+}
+
+// readSharing returns a service's rule, or nil if it has none. While the store is unavailable,
+// it returns the rule that was read last, as stale.
+func (s *ControlPlane) readSharing(ctx context.Context, name string) (shared *donav1.SharedService, stale bool, err error) {
+	var revision uint64
+	err = s.Store.View(ctx, func(tx store.ReadTx) (err error) {
+		revision = tx.Revision()
+		shared, err = s.Plane.Shared(tx, name)
+		return err
+	})
+	if err == nil {
+		s.sharings.note(name, shared, revision)
+		return shared, false, nil
+	}
+	storeIsDown := errors.Is(err, store.ErrUnavailable) || errors.Is(err, store.ErrForeign)
+	if last, known := s.sharings.get(name); known && storeIsDown {
+		return last, true, nil
+	}
+	return nil, false, err
 }
 
 // shutOut is why a watch ended: for want of the right, or err.
@@ -173,22 +204,26 @@ func shutOut(ctx context.Context, err error) error {
 }
 
 // EndShutOut ends the watches of callers that lose their right to them, until ctx
-// ends. It returns nil: what it cannot read now it reads at the next notice.
+// ends, and has servers' watches send the new rules. It returns nil, and retries a failed read.
 func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	notice := s.Store.Watch(ctx, service.SharedPrefix)
 	for {
 		// A watch that opens after this list may be admitted by a newer rule than the one read below.
 		watching := s.watches.list()
-		for name, shared := range s.sharing(ctx) {
+		rules := s.sharing(ctx)
+		var retry <-chan time.Time
+		if rules == nil {
+			retry = time.After(sharingRetry)
+		}
+		for name, shared := range rules {
 			for _, a := range watching[name] {
-				if !service.MayWatch(shared, a.caller, a.region) {
-					a.end(errNotShared)
-				}
+				a.apply(shared)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-retry:
 		case _, open := <-notice:
 			if !open {
 				return nil
@@ -197,7 +232,8 @@ func (s *ControlPlane) EndShutOut(ctx context.Context) error {
 	}
 }
 
-// sharing reads the rules of the watched services, omitting unreadable ones.
+// sharing reads the rules of the watched services, omitting unreadable ones. It returns nil
+// if the store fails.
 func (s *ControlPlane) sharing(ctx context.Context) map[string]*donav1.SharedService {
 	all := map[string]*donav1.SharedService{}
 	var revision uint64

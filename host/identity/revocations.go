@@ -20,8 +20,8 @@ import (
 
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/datadir"
+	"github.com/dodona-project/dodona/internal/revocation"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
-	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
 
 const (
@@ -165,22 +165,16 @@ func parseRevocation(record store.Record) *statev1.Revocation {
 
 func inForce(r *statev1.Revocation) bool { return r != nil && !r.GetReinstated() }
 
-// earliestNotBefore separates the SVIDs issued before a reinstatement from later ones.
-// Earlier SVIDs are backdated in full; later ones are never backdated past this point.
-// Placing it halfway tolerates 30 s of clock skew in either direction.
 func earliestNotBefore(r *statev1.Revocation) time.Time {
-	return time.Unix(r.GetCutoffUnix(), 0).Add(-backdate / 2)
+	return revocation.EarliestNotBefore(r.GetCutoffUnix())
 }
 
 // revokesCertificate accepts a nil leaf, for which only the ID is checked.
 func revokesCertificate(r *statev1.Revocation, leaf *x509.Certificate) bool {
-	switch {
-	case !r.GetReinstated() || leaf == nil:
+	if !r.GetReinstated() || leaf == nil {
 		return inForce(r)
-	case svidinfo.IssuedByHost(leaf):
-		return leaf.NotBefore.Before(earliestNotBefore(r))
 	}
-	return leaf.NotBefore.Unix() < r.GetCutoffUnix() // another issuer may not backdate at all
+	return revocation.IssuedBefore(leaf, r.GetCutoffUnix())
 }
 
 // revokesToken applies the revocation of a token's identity or of its creator.

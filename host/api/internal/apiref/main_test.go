@@ -90,7 +90,7 @@ func isServed(served [][]string, m protoreflect.MethodDescriptor) bool {
 	receiver := string(m.Parent().Name())
 	receiver = cmp.Or(map[string]string{
 		"Access": "accessServer", "Insights": "insightsServer", "Declarative": "declarativeServer", "EndpointSync": "syncServer",
-		"ClusterPlugins": "clusterPluginServer", "Variants": "variantsServer", "Identity": "renewals", "Flags": "flagsServer",
+		"ClusterPlugins": "clusterPluginServer", "Variants": "variantsServer", "Sharing": "sharingServer", "Identity": "renewals", "Flags": "flagsServer",
 		"Evaluations": "evaluationsServer", "Previews": "previewsServer",
 	}[receiver], receiver)
 	for _, s := range served {

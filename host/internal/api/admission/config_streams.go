@@ -27,7 +27,12 @@ var errHeld = &refusal.Error{Kind: refusal.Unavailable, Reason: "store",
 // watchesConfig reports whether a stream stays open without reading the store, so that its
 // client would not notice that updates have stopped.
 func watchesConfig(method string) bool {
-	return method == donav1.ControlPlane_WatchConfig_FullMethodName || method == donav1.ControlPlane_WatchIngress_FullMethodName || method == ADSMethod
+	switch method {
+	case donav1.ControlPlane_WatchConfig_FullMethodName, donav1.ControlPlane_WatchIngress_FullMethodName,
+		donav1.Sharing_WatchCallers_FullMethodName, ADSMethod:
+		return true
+	}
+	return false
 }
 
 // sendsConfig reports whether a method gives a client rules that it acts on.

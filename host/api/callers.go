@@ -1,0 +1,90 @@
+package api
+
+import (
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/api/admission"
+	"github.com/dodona-project/dodona/host/internal/api/authz"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/refusal"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
+
+// sharingServer serves dona.v1.Sharing.
+type sharingServer struct {
+	donav1.UnimplementedSharingServer
+	c       *ControlPlane
+	revoked atomic.Pointer[revokedList]
+}
+
+// revokedList is one immutable version of the revocations, which all streams share.
+type revokedList struct {
+	identities []*donav1.RevokedIdentity
+	replaced   chan struct{}
+}
+
+func newSharingServer(c *ControlPlane, revocations Revocations) *sharingServer {
+	s := &sharingServer{c: c}
+	initial := &revokedList{replaced: make(chan struct{})}
+	s.revoked.Store(initial)
+	if list, ok := revocations.(*identity.Revocations); ok {
+		list.Follow(func(identities []*donav1.RevokedIdentity) {
+			next := &revokedList{identities: identities, replaced: make(chan struct{})}
+			close(s.revoked.Swap(next).replaced)
+		})
+	}
+	return s
+}
+
+// WatchCallers streams the callers that a service admits.
+func (s *sharingServer) WatchCallers(req *donav1.WatchCallersRequest, stream donav1.Sharing_WatchCallersServer) error {
+	ctx := stream.Context()
+	if err := refusal.Check("service", limits.Service(req.Service)); err != nil {
+		return err
+	}
+	if err := authz.FromContext(ctx).CheckName(identity.Service, "service", req.Service); err != nil {
+		return err
+	}
+	server := &watch{service: req.Service, reread: make(chan struct{}, 1)}
+	s.c.watches.add(server) // before the read, so that no change is missed
+	defer s.c.watches.remove(server)
+	shared, stale, err := s.c.readSharing(ctx, req.Service)
+	if err != nil {
+		return err
+	}
+	var sent *donav1.CallerList
+	for {
+		revoked := s.revoked.Load()
+		list := &donav1.CallerList{Service: req.Service, Consumers: consumersOf(shared), Revoked: revoked.identities, Stale: stale}
+		if !proto.Equal(sent, list) {
+			if err := stream.Send(list); err != nil {
+				return err
+			}
+			sent = list
+		}
+		if stale {
+			return admission.ErrStoreDown
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.c.Stopping:
+			return errStopping
+		case <-revoked.replaced:
+		case <-server.reread:
+			if current, known := s.c.sharings.get(req.Service); known {
+				shared = current
+			}
+		}
+	}
+}
+
+func consumersOf(shared *donav1.SharedService) []string {
+	if shared == nil {
+		return []string{"*"}
+	}
+	return shared.Consumers
+}
