@@ -7,6 +7,9 @@
 //
 // The first two commands serve until interrupted. The third calls the service as many users
 // and prints the responses per variant. A rollout, a flag or a policy changes those counts.
+//
+// With -identity, the directory of an SVID, both sides use mTLS. The server then admits only the
+// services with which greeter is shared, and learns each call's user from them.
 package main
 
 import (
@@ -25,6 +28,7 @@ import (
 
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
+	"github.com/dodona-project/dodona/sdk/dona/svidfile"
 )
 
 func main() {
@@ -33,6 +37,7 @@ func main() {
 	region := flag.String("region", "eu-west", "region of the endpoint")
 	grace := flag.Duration("grace", 10*time.Second, "maximum time to wait for clients when draining")
 	calls := flag.Int("call", 0, "make this many calls instead of serving")
+	identity := flag.String("identity", "", "directory with an SVID, for mTLS with the hosts and between services")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -41,14 +46,35 @@ func main() {
 	case (*variant == "") == (*calls == 0):
 		err = fmt.Errorf("specify either -variant or -call")
 	case *variant != "":
-		err = serve(ctx, *host, *variant, *region, *grace)
+		err = withClient(ctx, *host, *identity, func(client *dona.Client) error {
+			return serve(ctx, client, *identity != "", *variant, *region, *grace)
+		})
 	default:
-		err = call(ctx, *host, *calls)
+		err = withClient(ctx, *host, *identity, func(client *dona.Client) error { return call(ctx, client, *calls) })
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "grpc-service:", err)
 		os.Exit(1)
 	}
+}
+
+// withClient connects to the host for the duration of run.
+func withClient(ctx context.Context, host, identity string, run func(*dona.Client) error) error {
+	var options []dona.Option
+	if identity != "" {
+		source, err := svidfile.Open(identity, svidfile.Options{})
+		if err != nil {
+			return err
+		}
+		defer func() { _ = source.Close() }()
+		options = append(options, dona.WithIdentity(source), dona.WithMTLS(), dona.WithUnitForwarding())
+	}
+	client, err := dona.Dial(ctx, host, options...)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = client.Close() }()
+	return run(client)
 }
 
 // greeter is the service. Without generated code its description is written out:
@@ -61,26 +87,34 @@ var greeter = grpc.ServiceDesc{
 		if err := decode(name); err != nil {
 			return nil, err
 		}
+		if caller := dona.CallerFromContext(ctx); caller != "" {
+			fmt.Println(caller, "called for", dona.FromContext(ctx).Unit)
+		}
 		return wrapperspb.String(server.(string)), nil // who serves
 	}}},
 }
 
-func serve(ctx context.Context, host, variant, region string, grace time.Duration) error {
+func newServer(client *dona.Client, secure bool) (*grpc.Server, error) {
+	if !secure {
+		return grpc.NewServer(), nil
+	}
+	return donagrpc.NewServer(client, dona.ServerConfig{UnitFrom: []string{"*"}})
+}
+
+func serve(ctx context.Context, client *dona.Client, secure bool, variant, region string, grace time.Duration) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	server := grpc.NewServer()
+	server, err := newServer(client, secure)
+	if err != nil {
+		return err
+	}
 	server.RegisterService(&greeter, variant)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 	defer server.Stop()
 
-	client, err := dona.Dial(ctx, host, dona.WithoutCache())
-	if err != nil {
-		return err
-	}
-	defer func() { _ = client.Close() }()
 	// One call announces the endpoint; it comes back by itself when the host was away.
 	address := listener.Addr().String()
 	registration, err := client.Register(ctx, dona.OwnEndpoint{Service: "greeter", ID: variant + "-" + address, Address: address, Variant: variant, Region: region})
@@ -102,13 +136,9 @@ func serve(ctx context.Context, host, variant, region string, grace time.Duratio
 	return nil
 }
 
-func call(ctx context.Context, host string, calls int) error {
-	client, err := dona.Dial(ctx, host, dona.WithoutCache())
-	if err != nil {
-		return err
-	}
-	defer func() { _ = client.Close() }()
+func call(ctx context.Context, client *dona.Client, calls int) error {
 	donagrpc.Use(client, donagrpc.Config{})
+	// With dona.WithMTLS, the balancer replaces these credentials.
 	conn, err := grpc.NewClient("dona:///greeter", grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
+	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
@@ -39,6 +40,7 @@ type Client struct {
 	closed        bool
 	services      map[string]*Service
 	registrations map[*Registration]struct{}
+	gate          *mtls.Gate // nil until the client serves mTLS
 }
 
 // host is one address of a control-plane host.

@@ -1,17 +1,19 @@
 package dona
 
-import "context"
+import (
+	"context"
 
-type requestKey struct{}
+	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
+)
 
 // NewContext returns a context that carries req. [Client.Transport] and package donagrpc use it
 // to route the calls made with that context. Do not modify req's slices afterwards.
 func NewContext(ctx context.Context, req Request) context.Context {
-	return context.WithValue(ctx, requestKey{}, req)
+	return context.WithValue(ctx, unit.RequestKey{}, req)
 }
 
 // FromContext returns the request that ctx carries, or an empty one.
 func FromContext(ctx context.Context) Request {
-	req, _ := ctx.Value(requestKey{}).(Request)
+	req, _ := ctx.Value(unit.RequestKey{}).(Request)
 	return req
 }

@@ -7,6 +7,7 @@
 //   - [Service.Pick] to choose an endpoint for any other protocol;
 //   - [Service.Flag] to evaluate a flag, or package donaof for OpenFeature;
 //   - [Client.Register] to register your own endpoint;
+//   - [Client.Serve] to admit only the callers with which your service is shared, over mTLS;
 //   - [Client.Ingress] to route external HTTP and gRPC requests to services.
 //
 // Everything is safe for concurrent use unless its documentation states otherwise.

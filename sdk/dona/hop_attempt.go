@@ -157,6 +157,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	if h.inbound == nil {
 		out.Header = req.Header.Clone() // the application's base transport may add to it
 	}
+	h.setUnitHeader(out.Header)
 	if isGRPCWeb(kind) && routes.InRollout() {
 		out.Header.Del("Accept-Encoding") // a compressed body would hide the status
 	}

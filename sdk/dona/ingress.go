@@ -34,13 +34,14 @@ type IngressConfig struct {
 	// NoReplicaAffinity balances a sticky visitor's requests across the endpoints of its variant.
 	NoReplicaAffinity bool
 	// Transport calls the endpoints; nil = a direct transport that uses HTTP/2 for
-	// gRPC and HTTP/1.1 otherwise. It cannot be combined with TLS or HTTP2.
+	// gRPC and HTTP/1.1 otherwise. It cannot be combined with TLS, HTTP2 or WithMTLS.
 	Transport http.RoundTripper
 
 	// Service, if set, receives every request, and ingress rules are not used.
 	Service string
 	// TLS returns the TLS configuration for a service's endpoints, or nil for
-	// plaintext. ServerName defaults to the service name.
+	// plaintext. ServerName defaults to the service name. If it is set, WithMTLS
+	// does not apply to this ingress.
 	TLS func(service string) *tls.Config
 	// HTTP2 sends all requests except protocol upgrades over HTTP/2.
 	HTTP2 bool
@@ -97,6 +98,8 @@ func (c *Client) Ingress(config IngressConfig) (*Ingress, error) {
 		return nil, errors.New("ingress: Service and Services cannot be combined")
 	case config.Transport != nil && (config.TLS != nil || config.HTTP2):
 		return nil, errors.New("ingress: Transport cannot be combined with TLS or HTTP2")
+	case config.Transport != nil && c.opts.usesMTLS():
+		return nil, errors.New("ingress: Transport cannot be combined with WithMTLS")
 	}
 	config.Refresh = max(cmp.Or(config.Refresh, defaultRefresh), minRefresh)
 	i := &Ingress{client: c, config: config, ready: make(chan struct{})}

@@ -26,7 +26,7 @@ func (i *Ingress) newUpstream(service string) *ingressUpstream {
 		return u
 	}
 	u.service.probeSilent()
-	var config *tls.Config
+	config := u.service.mtlsConfig()
 	if i.config.TLS != nil {
 		config = i.config.TLS(service).Clone()
 	}

@@ -39,6 +39,9 @@ type options struct {
 	outliers      OutlierConfig
 	streamGrace   time.Duration
 	random        func() float64
+	mtlsToAll     bool
+	mtlsTo        []string // services
+	forwardsUnit  bool
 }
 
 // WithTransportCredentials sets the credentials for host connections. The default is plaintext.
@@ -48,7 +51,8 @@ func WithTransportCredentials(c credentials.TransportCredentials) Option {
 
 // WithIdentity uses mTLS for host connections. Each new connection presents the source's
 // current SVID, and the server must be a host in the same trust domain. The source can be an
-// [identity.Rotating], a svidfile.Source or a go-spiffe X509Source.
+// [identity.Rotating], a svidfile.Source or a go-spiffe X509Source. To secure the calls
+// between services too, see [WithMTLS] and [Client.Serve].
 func WithIdentity(source identity.Source) Option {
 	return func(o *options) {
 		o.identity = source
@@ -105,6 +109,9 @@ func newOptions(opts []Option) (*options, error) {
 	}
 	o.interval = max(o.interval, 10*time.Millisecond)
 	if err := o.outliers.normalize(); err != nil {
+		return nil, err
+	}
+	if err := o.checkMTLS(); err != nil {
 		return nil, err
 	}
 	if o.streamGrace < 0 {

@@ -28,7 +28,8 @@ type TransportConfig struct {
 // Transport returns an [http.RoundTripper] that treats the URL's host as a service name: a
 // request for http://checkout/pay goes to an endpoint of checkout, with that Host header. For
 // https, an *http.Transport without a ServerName accepts a certificate for the service name or
-// the endpoint's address.
+// the endpoint's address. With [WithMTLS], both schemes use mTLS, and Base must be nil or an
+// *http.Transport, whose TLS settings are replaced.
 //
 // A request that could not be sent, or a safe request that got no response, fails over to
 // another endpoint (see [Service.Failover]), unless its body was read and it has no GetBody.
@@ -67,6 +68,9 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	h := &hop{service: t.client.Service(req.URL.Host), request: t.config.Request(req), timeout: t.config.Timeout, failure: t.config.Failure}
 	if t.config.Base == nil {
 		h.service.probeSilent()
+	}
+	if t.client.opts.usesMTLSTo(h.service.name) {
+		return t.sendOverMTLS(h, req)
 	}
 	if req.URL.Scheme != "https" {
 		return h.send(t.plain, req)

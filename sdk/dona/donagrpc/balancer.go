@@ -98,6 +98,7 @@ func (b *connections) connection(a resolver.Address) *connection {
 	c := &connection{state: connectivity.Idle, created: flight.Now()}
 	//nolint:staticcheck // there is no other way; one address is what it will take
 	sub, err := b.cc.NewSubConn([]resolver.Address{a}, balancer.NewSubConnOptions{
+		CredsBundle:        b.found.credentials, // deprecated, but nothing else overrides the dial options
 		HealthCheckEnabled: true,
 		StateListener:      func(s balancer.SubConnState) { b.moved(a.Addr, c, s) },
 	})

@@ -10,6 +10,9 @@
 // To retry calls, put a retryPolicy in [Config.ServiceConfig]. Each attempt goes to an endpoint
 // that the call has not tried, if there is one. Do not use grpc.WithDisableServiceConfig, which
 // disables this package's balancer.
+//
+// With [dona.WithMTLS], the balancer replaces a connection's transport credentials. [NewServer]
+// returns a server for such calls.
 package donagrpc
 
 import (
@@ -25,6 +28,7 @@ import (
 
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
 )
 
 // Scheme is the URI scheme of targets, which have the form dona:///<service>.
@@ -115,8 +119,11 @@ func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolv
 	}
 	service := b.client.Service(target.Endpoint())
 	r := &watcher{
-		cc:     cc,
-		route:  &route{service: service, config: b.config, calls: flight.SetOf(service)},
+		cc: cc,
+		route: &route{
+			service: service, config: b.config, calls: flight.SetOf(service),
+			credentials: mtlsBundle(service), forwardsUnit: unit.IsForwardedBy(b.client),
+		},
 		config: config,
 		ended:  make(chan struct{}),
 	}

@@ -9,8 +9,10 @@ import (
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/internal/unitheader"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 )
@@ -85,13 +87,22 @@ func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (bal
 	} else if err = p.skipFailed(ctx, req, &pick, h); err == nil {
 		if at := p.connected(ctx, req, &pick); at != nil {
 			unpark(parked)
-			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick).done}, nil
+			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick).done, Metadata: p.unitMetadata(req.Unit)}, nil
 		}
 		p.park(ctx, &pick, parked)
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
 	unpark(parked)
 	return balancer.PickResult{}, err
+}
+
+// unitMetadata also sends an empty unit, which overrides one that the application has copied
+// from an incoming call.
+func (p *picker) unitMetadata(value string) metadata.MD {
+	if !p.forwardsUnit {
+		return nil
+	}
+	return metadata.MD{unitheader.MetadataKey: {unitheader.Encode(value)}}
 }
 
 // decide keeps a parked call's pick while its snapshot is current. Deciding again

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
 
@@ -17,6 +18,9 @@ type route struct {
 	config  Config
 	calls   *flight.Set
 	rpcs    histories
+
+	credentials  credentials.Bundle // nil = those of the dial options
+	forwardsUnit bool
 }
 
 // found is what the resolver tells the balancer, as an attribute of its state.

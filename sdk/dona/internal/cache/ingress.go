@@ -1,20 +1,13 @@
 package cache
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// An ingress file is ingressMagic || SHA-256 of the message || protobuf IngressRules.
-const ingressMagic = "dona-ingress-file 1\n"
+var ingressFormat = messageFormat{kind: "ingress", magic: "dona-ingress-file 1\n"}
 
 // ingressFile contains a dot, so it cannot be the name of a service.
 func ingressFile(scope string) string {
@@ -23,28 +16,14 @@ func ingressFile(scope string) string {
 
 // SaveIngress stores the ingress rules that are visible in a scope.
 func (d *Dir) SaveIngress(scope string, rules []*donav1.Ingress) error {
-	message, err := proto.Marshal(&donav1.IngressRules{Rules: rules})
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(d.Path, 0o700); err != nil {
-		return err
-	}
-	sum := sha256.Sum256(message)
-	return d.replace(ingressFile(scope), slices.Concat([]byte(ingressMagic), sum[:], message))
+	return d.saveMessage(ingressFormat, ingressFile(scope), &donav1.IngressRules{Rules: rules})
 }
 
 // LoadIngress returns the rules that SaveIngress stored, or fs.ErrNotExist.
 func (d *Dir) LoadIngress(scope string) ([]*donav1.Ingress, error) {
-	file := filepath.Join(d.Path, ingressFile(scope))
-	b, err := read(file)
-	if err != nil {
-		return nil, fmt.Errorf("ingress file %s: %w", file, err)
-	}
 	var list donav1.IngressRules
-	b, ok := bytes.CutPrefix(b, []byte(ingressMagic))
-	if !ok || len(b) < sha256.Size || sha256.Sum256(b[sha256.Size:]) != [sha256.Size]byte(b) || proto.Unmarshal(b[sha256.Size:], &list) != nil {
-		return nil, fmt.Errorf("ingress file %s is corrupt", file)
+	if err := d.loadMessage(ingressFormat, ingressFile(scope), &list); err != nil {
+		return nil, err
 	}
 	return list.GetRules(), nil
 }

@@ -1,15 +1,19 @@
 package flight
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
 )
 
-// exhaustion lists the errors of a caller that has run out of descriptors, memory or ports.
+// ErrNoIdentity means that a caller cannot open an mTLS connection to any endpoint.
+var ErrNoIdentity = errors.New("this client has no valid SVID")
+
+// exhaustion lists the errors of a caller that lacks descriptors, memory, ports or a certificate.
 // A missing route is not among them, because an endpoint can register an unreachable address.
-var exhaustion = []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL}
+var exhaustion = []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL, ErrNoIdentity}
 
 // Exhausted reports whether a connection failed because the caller lacks a resource. It uses
 // the text, because gRPC and the DNS resolver drop the error number.

@@ -1,0 +1,93 @@
+package donagrpc
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/tap"
+
+	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
+)
+
+// NewServer is like grpc.NewServer, with the mTLS and the authorization of [dona.Client.Serve].
+// A rejected call gets PERMISSION_DENIED before any interceptor runs, or UNAVAILABLE if the server
+// has never had its list of callers.
+//
+// It replaces grpc.Creds, and it uses grpc.InTapHandle, which opts must therefore not contain.
+// Start the server with its method Serve: ServeHTTP bypasses both.
+func NewServer(client *dona.Client, config dona.ServerConfig, opts ...grpc.ServerOption) (*grpc.Server, error) {
+	server, err := mtls.ServerOf(client, mtls.ServerConfig(config))
+	if err != nil {
+		return nil, err
+	}
+	secured := serverCredentials{credentials.NewTLS(server.Gate.TLSConfig()), server.Gate}
+	// Unlike an interceptor, a tap handle also runs for a handler that ignores interceptors.
+	authorize := func(ctx context.Context, info *tap.Info) (context.Context, error) { return admit(ctx, server, info) }
+	return grpc.NewServer(append(slices.Clip(opts), grpc.Creds(secured), grpc.InTapHandle(authorize))...), nil
+}
+
+func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Context, error) {
+	method := info.FullMethodName
+	call := mtls.Call{
+		IsHealthCheck: method == grpc_health_v1.Health_Check_FullMethodName || slices.Contains(server.HealthPaths, method),
+		UnitHeader:    info.Header[unitheader.MetadataKey],
+	}
+	if remote, ok := peer.FromContext(ctx); ok {
+		call.Address = remote.Addr
+		if secure, ok := remote.AuthInfo.(credentials.TLSInfo); ok {
+			call.Peer = mtls.PeerOf(&secure.State)
+		}
+	}
+	admission, err := server.Admit(call)
+	if errors.Is(err, mtls.ErrNoList) {
+		return ctx, status.Error(codes.Unavailable, err.Error())
+	}
+	if err != nil {
+		return ctx, status.Error(codes.PermissionDenied, err.Error())
+	}
+	if call.UnitHeader != nil { // a handler that copies the metadata would pass it to anyone
+		incoming := info.Header.Copy()
+		delete(incoming, unitheader.MetadataKey)
+		ctx = metadata.NewIncomingContext(ctx, incoming)
+	}
+	return admission.Context(ctx), nil
+}
+
+// serverCredentials accept TLS and plaintext on one port. Each call is authorized later.
+type serverCredentials struct {
+	credentials.TransportCredentials
+	gate *mtls.Gate
+}
+
+func (c serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, isTLS, err := c.gate.Accept(raw)
+	if err != nil {
+		return nil, nil, err
+	}
+	// gRPC clears the deadline once the connection is set up.
+	if err := raw.SetReadDeadline(time.Now().Add(mtls.HandshakeTimeout)); err != nil {
+		return nil, nil, err
+	}
+	if !isTLS {
+		return insecure.NewCredentials().ServerHandshake(conn)
+	}
+	secure, info, err := c.TransportCredentials.ServerHandshake(conn)
+	handshake, _ := info.(credentials.TLSInfo)
+	conn.Handshaken(&handshake.State, err)
+	return secure, info, err
+}
+
+func (c serverCredentials) Clone() credentials.TransportCredentials { return c }

@@ -1,0 +1,35 @@
+package dona
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/sdk/dona/internal/unit"
+)
+
+// WithUnitForwarding sends each call's unit to the service that it calls, in the header
+// Dona-Forwarded-Unit. It applies to [Client.Transport], [Client.Ingress] and package donagrpc.
+// Attributes and region limits are not sent. See [ServerConfig.UnitFrom] for the receiving side.
+func WithUnitForwarding() Option { return func(o *options) { o.forwardsUnit = true } }
+
+func init() {
+	unit.IsForwardedBy = func(client any) bool { return client.(*Client).opts.forwardsUnit }
+}
+
+// setUnitHeader replaces or removes the header, because the endpoint trusts this process, and not
+// the client whose headers it may have copied. It writes only a change: an earlier attempt of an
+// ingress may still be reading the same map.
+func (h *hop) setUnitHeader(header http.Header) {
+	var want []string
+	if h.service.client.opts.forwardsUnit && h.request.Unit != "" {
+		want = []string{unitheader.Encode(h.request.Unit)}
+	}
+	switch {
+	case header == nil, slices.Equal(header[unitheader.Name], want):
+	case want == nil:
+		delete(header, unitheader.Name)
+	default:
+		header[unitheader.Name] = want
+	}
+}

@@ -1,0 +1,93 @@
+package mtls
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"time"
+)
+
+// handshakeRecord is the first byte that a TLS client sends. No HTTP request starts with it.
+const handshakeRecord = 0x16
+
+// Conn is an accepted connection below TLS, which its gate can close.
+type Conn struct {
+	net.Conn
+	gate   *Gate
+	peeked []byte
+	peer   *Peer // set before any call is served; nil without a client certificate
+}
+
+// Accept waits for a connection's first byte, and reports whether it starts a TLS handshake. A
+// connection that stays silent is taken for plaintext, so that the server's own timeouts apply.
+// The caller has to reset the read deadline.
+func (g *Gate) Accept(raw net.Conn) (conn *Conn, isTLS bool, err error) {
+	if err := raw.SetReadDeadline(time.Now().Add(HandshakeTimeout)); err != nil {
+		return nil, false, err
+	}
+	first := make([]byte, 1)
+	n, err := io.ReadFull(raw, first)
+	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil, false, err
+	}
+	return &Conn{Conn: raw, gate: g, peeked: first[:n]}, first[0] == handshakeRecord, nil
+}
+
+// Handshaken records the result of the TLS handshake.
+func (c *Conn) Handshaken(state *tls.ConnectionState, err error) {
+	if err != nil {
+		c.gate.warnings.warn("a caller's TLS handshake failed", "address", hostOf(c.RemoteAddr()), "error", handshakeCause(err))
+		return
+	}
+	c.peer = PeerOf(state)
+	if c.peer == nil {
+		return
+	}
+	c.gate.mu.Lock()
+	defer c.gate.mu.Unlock()
+	c.gate.conns[c] = c.peer
+}
+
+// handshakeCause omits the ports, which would make each warning a new one.
+func handshakeCause(err error) string {
+	var network *net.OpError
+	if errors.As(err, &network) && network.Addr != nil {
+		return network.Err.Error()
+	}
+	return err.Error()
+}
+
+func (c *Conn) Read(p []byte) (int, error) {
+	if len(c.peeked) == 0 {
+		return c.Conn.Read(p)
+	}
+	n := copy(p, c.peeked)
+	c.peeked = c.peeked[n:]
+	return n, nil
+}
+
+// CloseWrite lets net/http deliver a response to a request that it has not read to the end.
+func (c *Conn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
+// Close closes the connection.
+func (c *Conn) Close() error {
+	c.gate.mu.Lock()
+	delete(c.gate.conns, c)
+	c.gate.mu.Unlock()
+	return c.Conn.Close()
+}
+
+func hostOf(address net.Addr) string {
+	if tcp, ok := address.(*net.TCPAddr); ok {
+		return tcp.IP.String()
+	}
+	return fmt.Sprint(address)
+}

@@ -1,0 +1,110 @@
+package mtls
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"sync"
+	"time"
+)
+
+// Listener returns a listener for net/http that yields a *tls.Conn for each connection that starts
+// with a TLS handshake, and a *Conn for any other. protocols is called once, by the first Accept.
+func (g *Gate) Listener(inner net.Listener, protocols func() []string) net.Listener {
+	l := &listener{Listener: inner, gate: g, protocols: protocols, results: make(chan accepted)}
+	l.open, l.close = context.WithCancel(context.Background())
+	return l
+}
+
+// listener prepares connections concurrently, so that a slow client delays no other.
+type listener struct {
+	net.Listener
+	gate      *Gate
+	protocols func() []string
+
+	start   sync.Once
+	results chan accepted
+	open    context.Context
+	close   context.CancelFunc
+}
+
+type accepted struct {
+	conn net.Conn
+	err  error
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	l.start.Do(func() {
+		config := l.gate.TLSConfig()
+		config.NextProtos = l.protocols()
+		go l.acceptAll(config)
+	})
+	select {
+	case result := <-l.results:
+		return result.conn, result.err
+	case <-l.open.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.close()
+	return l.Listener.Close()
+}
+
+// acceptAll leaves errors to the server, which waits before it retries, or closes the listener.
+func (l *listener) acceptAll(config *tls.Config) {
+	for l.open.Err() == nil {
+		raw, err := l.Listener.Accept()
+		if err != nil {
+			l.deliver(accepted{err: err})
+			continue
+		}
+		go func() {
+			conn, err := l.prepare(raw, config)
+			if err != nil {
+				_ = raw.Close()
+			} else if !l.deliver(accepted{conn: conn}) {
+				_ = conn.Close()
+			}
+		}()
+	}
+}
+
+func (l *listener) deliver(result accepted) bool {
+	select {
+	case l.results <- result:
+		return true
+	case <-l.open.Done():
+		return false
+	}
+}
+
+func (l *listener) prepare(raw net.Conn, config *tls.Config) (net.Conn, error) {
+	stop := context.AfterFunc(l.open, func() { _ = raw.Close() })
+	defer stop()
+	conn, isTLS, err := l.gate.Accept(raw)
+	if err != nil {
+		return nil, err
+	}
+	if err := raw.SetReadDeadline(time.Time{}); err != nil || !isTLS {
+		return conn, err
+	}
+	ctx, cancel := context.WithTimeout(l.open, HandshakeTimeout)
+	defer cancel()
+	secure := tls.Server(conn, config)
+	err = secure.HandshakeContext(ctx)
+	state := secure.ConnectionState()
+	conn.Handshaken(&state, err)
+	return secure, err
+}
+
+// PeerOfConn returns the peer of a connection from [Gate.Listener], or nil.
+func PeerOfConn(conn net.Conn) *Peer {
+	if secure, ok := conn.(*tls.Conn); ok {
+		if accepted, ok := secure.NetConn().(*Conn); ok {
+			return accepted.peer
+		}
+	}
+	return nil
+}

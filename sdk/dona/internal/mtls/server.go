@@ -1,0 +1,86 @@
+package mtls
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/sdk/internal/name"
+)
+
+// ServerConfig is dona.ServerConfig, which documents the fields.
+type ServerConfig struct {
+	AllowPlaintext bool
+	HealthPaths    []string
+	UnitFrom       []string
+}
+
+// Check validates the configuration.
+func (c ServerConfig) Check() error {
+	for _, path := range c.HealthPaths {
+		if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
+			return fmt.Errorf("ServerConfig.HealthPaths must list paths without a query, such as /healthz, got %.80q", path)
+		}
+	}
+	for _, caller := range c.UnitFrom {
+		if err := name.Service(caller); err != nil && caller != everyone {
+			return fmt.Errorf("a service in ServerConfig.UnitFrom %w", err)
+		}
+	}
+	return nil
+}
+
+// A Server authorizes the calls of one HTTP or gRPC server.
+type Server struct {
+	ServerConfig
+	Gate *Gate
+}
+
+// A Call is what a server knows about a request before its handler runs.
+type Call struct {
+	Peer          *Peer // nil without a client certificate
+	Address       net.Addr
+	IsHealthCheck bool
+	UnitHeader    []string
+}
+
+// An Admission is what a handler may rely on. Both fields are empty for an anonymous caller.
+type Admission struct {
+	Caller string
+	Unit   string
+}
+
+// Admit authorizes a call. The caller may read the error.
+func (s *Server) Admit(call Call) (Admission, error) {
+	var err error
+	if call.Peer == nil {
+		err = s.admitAnonymous(call)
+	} else if err = s.Gate.authorize(call.Peer); err == nil {
+		return s.admission(call), nil
+	}
+	if err == nil || call.IsHealthCheck {
+		return Admission{}, nil
+	}
+	s.Gate.warnings.warn("rejected a call", "address", hostOf(call.Address), "reason", err.Error())
+	return Admission{}, err
+}
+
+func (s *Server) admitAnonymous(call Call) error {
+	if !s.AllowPlaintext {
+		return fmt.Errorf("%s requires mTLS with a workload identity; see dona.WithMTLS or dona proxy --upstream-spiffe", s.Gate.Service)
+	}
+	if !call.IsHealthCheck {
+		s.Gate.warnings.warn("admitted a call without mTLS", "address", hostOf(call.Address))
+	}
+	return nil
+}
+
+func (s *Server) admission(call Call) Admission {
+	admission := Admission{Caller: call.Peer.service}
+	if slices.Contains(s.UnitFrom, everyone) || slices.Contains(s.UnitFrom, admission.Caller) {
+		admission.Unit = unitheader.Decode(call.UnitHeader)
+	}
+	return admission
+}

@@ -1,0 +1,127 @@
+package dona
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/dodona-project/dodona/internal/unitheader"
+	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
+)
+
+// ServerConfig configures [Client.Serve] and donagrpc.NewServer. The zero value admits only the
+// workloads with which the service is shared, over mTLS.
+type ServerConfig struct {
+	// AllowPlaintext also admits every caller that presents no certificate, and logs its address.
+	// Set it until all callers use [WithMTLS].
+	AllowPlaintext bool
+	// HealthPaths are served to anyone, because health checks have no identity. Each is an exact
+	// path for GET and HEAD requests, or the full name of a gRPC method. A gRPC server always
+	// serves /grpc.health.v1.Health/Check.
+	HealthPaths []string
+	// UnitFrom lists the services whose forwarded unit is trusted; "*" stands for every caller
+	// that is admitted over mTLS. The request's context then carries that unit, as after
+	// [NewContext]. List only services that use [WithUnitForwarding], because another might pass
+	// on the header of an outside client.
+	UnitFrom []string
+}
+
+// CallerFromContext returns the service that has made the request, as its certificate proves. It
+// returns "" if the request was admitted by AllowPlaintext or HealthPaths alone, or if the server
+// is not one of [Client.Serve] or donagrpc.NewServer.
+func CallerFromContext(ctx context.Context) string { return mtls.CallerFromContext(ctx) }
+
+// Serve is like server.Serve(listener), with mTLS. It presents the SVID of [WithIdentity], and
+// admits the workloads that the sharing rule of that SVID's service lists, or all of them if there
+// is no rule. Other callers get status 403, and a revoked certificate fails the handshake. A caller
+// that loses its access also loses its open connections.
+//
+// While no host is reachable, the last list applies, from memory or the disk cache. A server that
+// has never had one responds 503.
+//
+// Serve wraps server.Handler and server.ConnContext, so use each server with one listener only.
+func (c *Client) Serve(server *http.Server, listener net.Listener, config ServerConfig) error {
+	secured, err := c.newServer(mtls.ServerConfig(config))
+	if err != nil {
+		_ = listener.Close() // as server.Serve does
+		return err
+	}
+	handler := &authorizingHandler{server: secured, next: server.Handler}
+	if handler.next == nil {
+		handler.next = http.DefaultServeMux
+	}
+	server.Handler = handler
+	server.ConnContext = withConnPeer(server.ConnContext)
+	return server.Serve(secured.Gate.Listener(listener, func() []string { return protocolsOf(server) }))
+}
+
+func (c *Client) newServer(config mtls.ServerConfig) (*mtls.Server, error) {
+	if err := config.Check(); err != nil {
+		return nil, err
+	}
+	gate, err := c.openGate()
+	if err != nil {
+		return nil, fmt.Errorf("serve mTLS: %w", err)
+	}
+	return &mtls.Server{ServerConfig: config, Gate: gate}, nil
+}
+
+// protocolsOf returns the ALPN protocols of a server that has started, and so has set up HTTP/2.
+func protocolsOf(server *http.Server) []string {
+	if server.TLSNextProto["h2"] != nil {
+		return []string{"h2", "http/1.1"}
+	}
+	return []string{"http/1.1"}
+}
+
+type connPeerKey struct{}
+
+type connPeer struct {
+	peer    *mtls.Peer
+	address net.Addr
+}
+
+type connContextFunc = func(context.Context, net.Conn) context.Context
+
+func withConnPeer(next connContextFunc) connContextFunc {
+	return func(ctx context.Context, conn net.Conn) context.Context {
+		ctx = context.WithValue(ctx, connPeerKey{}, connPeer{mtls.PeerOfConn(conn), conn.RemoteAddr()})
+		if next == nil {
+			return ctx
+		}
+		return next(ctx, conn)
+	}
+}
+
+// authorizingHandler passes the requests that its server admits to the application's handler.
+type authorizingHandler struct {
+	server *mtls.Server
+	next   http.Handler
+}
+
+func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	ctx := r.Context()
+	conn, _ := ctx.Value(connPeerKey{}).(connPeer)
+	admission, err := h.server.Admit(mtls.Call{
+		Peer: conn.peer, Address: conn.address, IsHealthCheck: h.isHealthCheck(r), UnitHeader: r.Header[unitheader.Name],
+	})
+	if errors.Is(err, mtls.ErrNoList) {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusForbidden)
+		return
+	}
+	delete(r.Header, unitheader.Name) // or a handler that copies headers would pass it to anyone
+	h.next.ServeHTTP(w, r.WithContext(admission.Context(ctx)))
+}
+
+// isHealthCheck excludes upgrades, after which a connection could carry any request.
+func (h *authorizingHandler) isHealthCheck(r *http.Request) bool {
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	return isRead && len(r.Header["Upgrade"]) == 0 && slices.Contains(h.server.HealthPaths, r.URL.EscapedPath())
+}

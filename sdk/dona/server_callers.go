@@ -1,0 +1,144 @@
+package dona
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
+	"github.com/dodona-project/dodona/sdk/internal/hosts"
+)
+
+// maxCallersRetry limits the backoff, because a server without its watch misses revocations.
+const maxCallersRetry = 2 * time.Second
+
+var errNoSharingService = errors.New("upgrade the host: this version does not send lists of callers")
+
+// openGate returns the gate of the client's own service, and starts to watch its list of callers.
+func (c *Client) openGate() (*mtls.Gate, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.closed:
+		return nil, ErrClosed
+	case c.gate != nil:
+		return c.gate, nil
+	case c.opts.identity == nil:
+		return nil, errors.New("the client has no identity: pass WithIdentity to Dial")
+	}
+	gate, err := mtls.NewGate(c.opts.identity, c.opts.log)
+	if err != nil {
+		return nil, err
+	}
+	c.gate = gate
+	watcher := &callersWatcher{client: c, gate: gate}
+	c.work.Go(func() { watcher.run(c.ctx) })
+	return gate, nil
+}
+
+// callersWatcher keeps a gate's list and its copy on disk up to date.
+type callersWatcher struct {
+	client  *Client
+	gate    *mtls.Gate
+	problem string // the last one that was logged
+}
+
+func (w *callersWatcher) run(ctx context.Context) {
+	c := w.client
+	defer w.gate.Settle()
+	w.loadCached()
+	reconnect := c.newReconnector()
+	for h := c.next(hosts.None); h != nil; {
+		err := w.watch(ctx, h, reconnect)
+		if ctx.Err() != nil {
+			return
+		}
+		c.note(h, err)
+		w.setProblem(fmt.Errorf("host %s: %w", h.address, err))
+		if w.gate.HasList() && !c.another(h) {
+			w.gate.Settle()
+		}
+		h = reconnect.wait(ctx, h, err, min(maxCallersRetry, reconnect.retry.Next(c.another(h))))
+	}
+}
+
+// watch applies each list that h sends, and returns the error that ends the stream.
+func (w *callersWatcher) watch(ctx context.Context, h *host, reconnect *reconnector) error {
+	c := w.client
+	if _, err := c.api(ctx, h); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	late := time.AfterFunc(firstFrame, func() { cancel(errSilent) })
+	defer late.Stop()
+	leave := c.stay(h, cancel)
+	defer leave()
+
+	stream, err := donav1.NewSharingClient(h.conn).WatchCallers(ctx, &donav1.WatchCallersRequest{Service: w.gate.Service})
+	for err == nil {
+		var list *donav1.CallerList
+		list, err = stream.Recv()
+		late.Stop()
+		if err != nil {
+			break
+		}
+		if list.Stale || cachedOnly(stream) {
+			if !w.gate.HasList() { // lists have no version, so the one in use may be newer
+				w.use(list)
+			}
+			return errNoStore
+		}
+		reconnect.applied()
+		c.note(h, nil)
+		w.problem = ""
+		w.use(list)
+	}
+	if status.Code(err) == codes.Unimplemented {
+		return errNoSharingService
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+func (w *callersWatcher) use(list *donav1.CallerList) {
+	w.gate.Use(list)
+	w.gate.Settle()
+	if w.client.cache == nil {
+		return
+	}
+	if err := w.client.cache.SaveCallers(list); err != nil {
+		w.client.opts.log.Warn("could not cache the list of callers", "error", err)
+	}
+}
+
+func (w *callersWatcher) loadCached() {
+	if w.client.cache == nil {
+		return
+	}
+	list, err := w.client.cache.LoadCallers(w.gate.Service)
+	if err == nil {
+		w.gate.Use(list)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		w.client.opts.log.Warn("ignoring an invalid cached list of callers", "error", err)
+	}
+}
+
+func (w *callersWatcher) setProblem(err error) {
+	w.gate.SetProblem(err)
+	if w.problem == err.Error() {
+		return
+	}
+	w.problem = err.Error()
+	if w.gate.HasList() {
+		w.client.opts.log.Warn("could not update the list of callers; keeping the previous list", "service", w.gate.Service, "error", err)
+	} else {
+		w.client.opts.log.Warn("no list of callers yet; rejecting all mTLS callers", "service", w.gate.Service, "error", err)
+	}
+}
