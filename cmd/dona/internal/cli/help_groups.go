@@ -57,7 +57,7 @@ var flagGroups = map[string][]helpGroup{
 	"dona proxy": {
 		{"Serving", "listen service sites sticky compress no-via cache-dir"},
 		{"HTTPS", "domain acme-dir acme-email acme-url redirect-listen tls-cert tls-key"},
-		{"Routing and targeting", "unit-header unit-cookie attribute-header attribute-cookie sticky-replica region zone caller join"},
+		{"Routing and targeting", "unit-header unit-cookie forward-unit attribute-header attribute-cookie sticky-replica region zone caller join"},
 		{"Clients", "trusted-proxy client-timeout max-body-bytes buffer-request-bytes max-connections max-requests"},
 		{"Endpoints", "upstream-timeout upstream-idle-timeout upstream-http2 failure-status success-status outlier-ejection stream-grace"},
 		{"TLS to endpoints", "upstream-tls upstream-ca upstream-server-name upstream-spiffe"},

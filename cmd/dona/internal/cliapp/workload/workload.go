@@ -22,6 +22,7 @@ type Options struct {
 	Region   string // caller region, or empty
 	CacheDir string // empty = no disk cache
 	Enroll   TokenFlags
+	MTLS     bool // call endpoints over mTLS; ignored without an identity, which the command must reject
 }
 
 // Workload is the SDK client of a long-running command. It outlives the command's context,
@@ -55,6 +56,9 @@ func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (
 			w.Service = o.Caller // a foreign ID: the host checks this against identity.roles_file
 		}
 		options = append(options, dona.WithIdentity(w.Identity))
+		if o.MTLS {
+			options = append(options, dona.WithMTLS())
+		}
 	}
 	options = append(options, dona.WithCaller(cmp.Or(w.Service, o.Caller), o.Region))
 	if w.Client, err = dona.Dial(context.WithoutCancel(ctx), hosts, append(options, extra...)...); err != nil {

@@ -40,6 +40,7 @@ type proxyFlags struct {
 	upstreamCA, upstreamName            string
 	upstreamTLS, upstreamSPIFFE         bool
 	unitHeader, unitCookie              string
+	forwardUnit                         bool
 	attributeHeaders, attributeCookies  []string
 	trusted, failures, successes, joins []string
 	join                                map[string]string // addresses by service
@@ -81,6 +82,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.stickyReplica, "sticky-replica", true, "with --sticky, also keep a visitor on one replica of its variant")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
+	fs.BoolVar(&f.forwardUnit, "forward-unit", false, "send each request's unit to its endpoint in the header Dona-Forwarded-Unit")
 	fs.StringArrayVar(&f.attributeHeaders, "attribute-header", nil, "set a flag attribute from a header, as `NAME=HEADER`; repeatable")
 	fs.StringArrayVar(&f.attributeCookies, "attribute-cookie", nil, "set a flag attribute from a cookie, as `NAME=COOKIE`; repeatable")
 	fs.StringSliceVar(&f.trusted, "trusted-proxy", nil, "IP addresses or CIDR ranges whose X-Forwarded-* headers are kept")

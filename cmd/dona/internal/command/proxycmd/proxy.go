@@ -64,9 +64,17 @@ $DONA_PROXY_FLAGS has the flags that apply unless the command line sets them.`,
 func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 	var listenerID listenerid.ID
 	ctx = listenerid.NewContext(ctx, &listenerID)
-	w, err := workload.Dial(ctx, a, workload.Options{Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, CacheDir: f.cacheDir, Enroll: f.enroll},
+	options := []dona.Option{
 		dona.WithZone(cmp.Or(f.zone, a.Getenv("DONA_ZONE"))),
-		dona.WithStreamGrace(f.streamGrace), dona.WithOutlierEjection(dona.OutlierConfig{Disabled: !f.outliers}))
+		dona.WithStreamGrace(f.streamGrace),
+		dona.WithOutlierEjection(dona.OutlierConfig{Disabled: !f.outliers}),
+	}
+	if f.forwardUnit {
+		options = append(options, dona.WithUnitForwarding())
+	}
+	w, err := workload.Dial(ctx, a, workload.Options{
+		Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, CacheDir: f.cacheDir, Enroll: f.enroll, MTLS: f.upstreamSPIFFE,
+	}, options...)
 	if err != nil {
 		return err
 	}
@@ -80,8 +88,6 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 		return cliapp.Usagef("--caller must match the identity's service %s, got %s", w.Service, f.caller)
 	case f.upstreamSPIFFE && w.Identity == nil:
 		return cliapp.Usagef("--upstream-spiffe requires --identity or DONA_IDENTITY")
-	case f.upstreamSPIFFE:
-		config.Ingress.TLS = proxy.UpstreamSPIFFE(w.Identity, w.Identity.ID().TrustDomain())
 	}
 	if f.accessLog == "-" {
 		config.AccessLog = os.Stdout // it has its own queue

@@ -3,6 +3,7 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -65,6 +66,7 @@ func (s *Server) Join(service string, l *net.TCPListener) (err error) {
 	member.ingress, err = s.client.Ingress(dona.IngressConfig{
 		Service: service, Rewrite: restoreHeaders, Plaintext: endpoint.Transports,
 		IdleTimeout: s.config.Ingress.IdleTimeout, Failure: s.config.Ingress.Failure,
+		TLS: func(string) *tls.Config { return nil }, // its callers must not get the proxy's identity
 	})
 	return err
 }

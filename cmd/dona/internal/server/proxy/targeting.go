@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
+	"github.com/dodona-project/dodona/internal/unitheader"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -39,6 +41,8 @@ func (s Source) value(r *http.Request) string {
 		return ""
 	case http.CanonicalHeaderKey(s.Name) == "Host":
 		return r.Host
+	case strings.EqualFold(s.Name, unitheader.Name):
+		return unitheader.Decode(r.Header[unitheader.Name])
 	}
 	return r.Header.Get(s.Name)
 }

@@ -11,11 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
-
 	"github.com/dodona-project/dodona/internal/cadence"
-	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
 )
 
@@ -95,18 +91,4 @@ func UpstreamTLS(caFile, serverName string) (func(service string) *tls.Config, e
 		}
 	}
 	return func(string) *tls.Config { return config }, nil
-}
-
-// UpstreamSPIFFE presents the proxy's SVID to endpoints and requires each of them to
-// have the identity of its service.
-func UpstreamSPIFFE(source identity.Source, domain spiffeid.TrustDomain) func(service string) *tls.Config {
-	return func(service string) *tls.Config {
-		want := domain.IDString() + "/svc/" + service
-		return tlsconfig.MTLSClientConfig(source, source, func(id spiffeid.ID, _ [][]*x509.Certificate) error {
-			if id.String() != want {
-				return fmt.Errorf("the endpoint's identity is %s, expected %s", id, want)
-			}
-			return nil
-		})
-	}
 }
