@@ -87,7 +87,7 @@ func (t *transport) newMTLS(config *tls.Config) (http.RoundTripper, error) {
 			return withTLS(direct(idle), config)
 		}), nil
 	case *http.Transport:
-		return withTLS(base, config), nil
+		return supplied(withTLS(base, config)), nil
 	}
 	return nil, errOpaqueBase
 }
