@@ -1,27 +1,74 @@
-// Package terminal detects a terminal and its width, and redraws blocks of lines in place.
+// Package terminal detects a terminal and its size, and redraws blocks of lines in place.
 // Packages cliapp and demo call it, and write plain lines if the output is a file or a pipe.
 package terminal
 
 import (
+	"cmp"
+	"fmt"
 	"io"
+	"math"
 	"os"
-	"regexp"
-	"unicode"
-
-	textwidth "golang.org/x/text/width"
+	"slices"
+	"sync"
+	"time"
 )
 
-// defaultWidth is assumed where a terminal does not tell its width.
-const defaultWidth = 80
+const (
+	// defaultWidth is assumed where a terminal does not tell its width.
+	defaultWidth = 80
 
-// Screen is an output and what it can do. A Screen is used by one goroutine at a
-// time.
+	// resizeInterval is how often the size is polled while a block is shown. Windows has no signal for it.
+	resizeInterval = 200 * time.Millisecond
+
+	eraseLine  = "\x1b[2K"
+	eraseBelow = "\x1b[J"
+	// eraseFromRow erases the cursor's row and all below. It starts in the second column, because tmux
+	// copies the screen to its history when it is erased from the top left corner.
+	eraseFromRow = "\x1b[C" + eraseBelow + "\r" + eraseLine
+)
+
+// size is that of a terminal. A dimension that it does not report is 0.
+type size struct{ columns, rows int }
+
+// blockRows is the height of the tallest block that can be redrawn. The cursor needs the row below it.
+func (z size) blockRows() int {
+	if z.rows == 0 {
+		return math.MaxInt
+	}
+	return z.rows - 1
+}
+
+// A block is the text that a live screen replaces with the next one.
+type block struct {
+	lead, lines []string
+	size        size     // of the terminal when it was drawn
+	shown       []string // as written
+	// scrolled is the top of earlier blocks, which a shrinking terminal has moved to its history.
+	// It returns to the screen when the terminal grows.
+	scrolled []string
+}
+
+// layout returns the complete block for a width.
+func (b block) layout(columns int) []string {
+	all := slices.Clone(b.lead)
+	for _, line := range b.lines {
+		all = append(all, Cut(line, columns-1))
+	}
+	return all
+}
+
+func (b block) isEmpty() bool { return len(b.lead)+len(b.lines) == 0 }
+
+// Screen is an output and what it can do. It is safe for concurrent use.
 type Screen struct {
 	w     io.Writer
 	file  *os.File // nil when the output is no file
 	live  bool
 	color bool
-	drawn int // lines of the block on the screen now
+
+	mu     sync.Mutex
+	block  block
+	resize *time.Timer // nil unless a poll is pending
 }
 
 // New looks at w. Redrawing and colour need a terminal; colour is also left out
@@ -29,7 +76,7 @@ type Screen struct {
 func New(w io.Writer, getenv func(string) string) *Screen {
 	s := &Screen{w: w}
 	if f, ok := w.(*os.File); ok {
-		if _, isTerminal := width(f); isTerminal && getenv("TERM") != "dumb" {
+		if _, isTerminal := querySize(f); isTerminal && getenv("TERM") != "dumb" {
 			s.file, s.live = f, true
 			s.color = getenv("NO_COLOR") == ""
 		}
@@ -48,121 +95,113 @@ func (s *Screen) Width() int {
 	if s.file == nil {
 		return 0
 	}
-	if n, ok := width(s.file); ok && n > 0 {
-		return n
-	}
-	return defaultWidth
+	return s.size().columns
 }
 
-// Draw writes the block, in place of the one it drew before when the screen is
-// live. Lines are cut to the width, so that none wraps and the count stays true.
+func (s *Screen) size() size {
+	z, _ := querySize(s.file) // zero after an error
+	z.columns = cmp.Or(z.columns, defaultWidth)
+	return z
+}
+
+// Draw writes the block. On a live screen it replaces the previous one, and is cut to the width
+// and the height, because rows that have scrolled away cannot be replaced.
 func (s *Screen) Draw(lines []string) error { return s.DrawWithLead(nil, lines) }
 
 // DrawWithLead is Draw for a block that starts with lines that must stay complete, such as
 // commands. The terminal wraps those itself, so that a copy of one has no line break.
 func (s *Screen) DrawWithLead(lead, lines []string) error {
-	var out []byte
-	if s.live && s.drawn > 0 {
-		out = appendUp(out, s.drawn)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.live {
+		return s.write(nil, slices.Concat(lead, lines), "")
 	}
-	columns, leadRows := s.Width(), 0
-	if s.live && len(lead) > 0 {
-		out = append(out, "\x1b[J"...) // a line can cover several rows
+	s.block.lead, s.block.lines = slices.Clone(lead), slices.Clone(lines)
+	return s.drawFitted()
+}
+
+func (s *Screen) drawFitted() error {
+	if s.resize == nil && !s.block.isEmpty() {
+		s.resize = time.AfterFunc(resizeInterval, s.pollSize)
 	}
-	for _, line := range lead {
-		out = append(out, line+"\n"...)
-		leadRows += Rows(line, columns)
+	z := s.size()
+	return s.replace(fit(s.block.layout(z.columns), z.columns, z.blockRows()), z)
+}
+
+// pollSize redraws the block after a resize, because the next update can be far off.
+func (s *Screen) pollSize() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.resize = nil
+	switch {
+	case s.block.isEmpty():
+	case s.size() == s.block.size:
+		s.resize = time.AfterFunc(resizeInterval, s.pollSize)
+	default:
+		_ = s.drawFitted() // the next Draw reports a failure
 	}
+}
+
+// replace writes lines in place of those that are shown.
+func (s *Screen) replace(lines []string, z size) error {
+	out := s.erase(z)
+	s.block.shown, s.block.size = lines, z
+	if len(lines) == 0 {
+		return s.write(out, nil, "")
+	}
+	if len(out) == 0 {
+		out = append(out, eraseBelow...)
+	}
+	return s.write(out, lines, eraseBelow)
+}
+
+// erase returns the sequence that removes the block. It assumes that a resized terminal has wrapped
+// its lines again, as nearly all do.
+func (s *Screen) erase(z size) []byte {
+	b := &s.block
+	if len(b.shown) == 0 {
+		b.scrolled = nil
+		return nil
+	}
+	rows := countRows(b.shown, z.columns)
+	if z != b.size {
+		all := slices.Concat(b.scrolled, b.shown)
+		total := countRows(all, z.columns)
+		rows = min(total, z.blockRows())
+		b.scrolled = firstRows(all, z.columns, total-rows)
+	}
+	return fmt.Appendf(nil, "\x1b[%dA%s", rows, eraseFromRow)
+}
+
+func (s *Screen) write(out []byte, lines []string, suffix string) error {
 	for _, line := range lines {
-		if s.live {
-			out = append(out, "\x1b[2K"...)
-			line = Cut(line, columns-1)
-		}
-		out = append(out, line...)
-		out = append(out, '\n')
+		out = append(out, line+"\n"...)
 	}
-	if s.live {
-		out = append(out, "\x1b[J"...) // what a longer block left below
-		s.drawn = leadRows + len(lines)
-	}
-	_, err := s.w.Write(out)
+	_, err := s.w.Write(append(out, suffix...))
 	return err
 }
 
-// Keep leaves the block on the screen: what comes next is written below it.
-func (s *Screen) Keep() { s.drawn = 0 }
+// Keep leaves the block on the screen, with the lines that did not fit its height. What comes next
+// is written below it.
+func (s *Screen) Keep() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if complete := s.block.layout(s.block.size.columns); !slices.Equal(complete, s.block.shown) {
+		z := s.size()
+		_ = s.replace(s.block.layout(z.columns), z) // the next write reports a failure
+	}
+	s.block = block{}
+}
 
 // Above writes a line above the block that is on the screen. On a live screen
 // the block is taken away: the next Draw shows it again, below the line.
 func (s *Screen) Above(line string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var out []byte
-	if s.live && s.drawn > 0 {
-		out = append(appendUp(out, s.drawn), "\x1b[J"...)
+	if s.live {
+		out = s.erase(s.size())
 	}
-	s.drawn = 0
-	_, err := s.w.Write(append(append(out, line...), '\n'))
-	return err
-}
-
-func appendUp(out []byte, n int) []byte {
-	out = append(out, "\x1b["...)
-	out = appendInt(out, n)
-	return append(out, 'A')
-}
-
-func appendInt(out []byte, n int) []byte {
-	if n >= 10 {
-		out = appendInt(out, n/10)
-	}
-	return append(out, byte('0'+n%10))
-}
-
-var colorSequence = regexp.MustCompile(`\x1b\[[\d;]*m`)
-
-// Rows returns how many rows a line covers on a terminal that wraps it. columns <= 0 wraps nothing.
-func Rows(line string, columns int) int {
-	rows, used := 1, 0
-	for _, r := range colorSequence.ReplaceAllString(line, "") {
-		cells := cellsOf(r)
-		if columns > 0 && used+cells > columns {
-			rows, used = rows+1, 0
-		}
-		used += cells
-	}
-	return rows
-}
-
-func cellsOf(r rune) int {
-	switch kind := textwidth.LookupRune(r).Kind(); {
-	case unicode.In(r, unicode.Mn, unicode.Me): // combining marks
-		return 0
-	case kind == textwidth.EastAsianWide || kind == textwidth.EastAsianFullwidth:
-		return 2
-	}
-	return 1
-}
-
-// Cut shortens a line to n visible columns. Escape sequences take none, and one
-// that was cut off is closed, so that no colour runs on. n <= 0 cuts nothing.
-func Cut(line string, n int) string {
-	if n <= 0 {
-		return line
-	}
-	seen, escape, colored := 0, false, false
-	for i, r := range line {
-		switch {
-		case r == '\x1b':
-			escape, colored = true, true
-		case escape:
-			escape = r < '@' || r == '['
-		case seen == n:
-			if colored {
-				return line[:i] + "\x1b[0m"
-			}
-			return line[:i]
-		default:
-			seen++
-		}
-	}
-	return line
+	s.block = block{}
+	return s.write(out, []string{line}, "")
 }

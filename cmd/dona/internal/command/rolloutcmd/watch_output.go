@@ -46,6 +46,9 @@ func (w *watcher) show(u update) error {
 }
 
 func (w *watcher) showText(u update) error {
+	if render.Ended(u.summarized.GetState()) {
+		defer w.Screen.Keep() // no block replaces the result, so it can be taller than the terminal
+	}
 	switch style := w.Style(); {
 	case !w.Screen.Live():
 		return w.logUpdate(u)
