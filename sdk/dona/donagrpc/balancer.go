@@ -62,7 +62,9 @@ func (b *connections) UpdateClientConnState(s balancer.ClientConnState) error {
 		for _, a := range e.Addresses {
 			c := was[a.Addr]
 			// A returning endpoint may have lost the old connection. A new one also skips the reconnect backoff.
-			if c == nil || c.created < found.calls.Returns.Last(a.Addr) || reconnected && c.failed.Load() {
+			returned := c != nil && c.created < found.calls.Returns.Last(a.Addr)
+			worthRetrying := c != nil && reconnected && c.failed.Load()
+			if c == nil || returned || worthRetrying {
 				if c = b.connection(a); c == nil {
 					continue
 				}
