@@ -18,6 +18,7 @@ var excerpts = map[string]excerpt{
 	"decision": {rows: `^1,?000 endpoints`},
 	"pick":     {rows: `^(ROUND_ROBIN|LEAST_CONNECTIONS).*grpc-go`},
 	"flag":     {rows: `the same flag`},
+	"call":     {rows: `: caller|: with|p50|allocations`, byPeer: true},
 	"snapshot": {rows: `1000 connections, a frame of \d\d|transport options`},
 	"burst":    {rows: `whole burst`},
 	"xds":      {rows: `of 20 endpoints.*transport options`},
@@ -67,6 +68,9 @@ func tableByPeer(rows []row) string {
 			header = append(header, r.what)
 		}
 		lines[last] = append(lines[last], fmt.Sprintf("%s (%.*f)", figure(r.peer), ratioDigits(r.ratio()), r.ratio()))
+	}
+	for i, cells := range lines {
+		lines[i] = append(cells, make([]string, max(0, len(header)-len(cells)))...)
 	}
 	return markdownTable(header, lines)
 }

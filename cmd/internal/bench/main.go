@@ -76,6 +76,7 @@ var jobs = append([]job{
 	{"pick", "pick and done per algorithm, with equal weights and half the endpoints busy", only(pickJob), false},
 	{"flag", "evaluating one flag with a targeting rule and a percentage", only(flagJob), false},
 	{"outcomes", "reporting a call outcome to the host", only(outcomesJob), false},
+	{"call", "a whole call of 1 KiB through the Go SDK, with a residency policy and a flag", only(routedJob), false},
 	{"snapshot", "a full snapshot of about 78 KB, or one change, to 1,000 watchers in another process", only(snapshotJob), false},
 	{"burst", "200 changes at 1 kHz to 1,000 watchers in another process", only(burstJob), false},
 	{"xds", "one endpoint change to 1,000 xDS clients in another process", only(xdsJob), false},

@@ -216,6 +216,10 @@ type readers struct {
 func startReaders(env, args string) (*readers, error) {
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), env+"="+args)
+	return startPiped(cmd)
+}
+
+func startPiped(cmd *exec.Cmd) (*readers, error) {
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
