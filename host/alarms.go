@@ -5,25 +5,36 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
+	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/snapshot"
 )
 
 // activeAlarms adds mass endpoint failures, which are kept in the store, to the host's own
 // alarms. The grace period after a restart is routine and is left out.
-func (h *Host) activeAlarms(ctx context.Context) (map[string][]string, error) {
-	active := h.alarms.BySource()
+func (h *Host) activeAlarms(ctx context.Context) (map[string][]alarm.Alarm, error) {
+	active := h.alarms.Active()
 	frozen, err := h.planes.sessions.Alarms(ctx)
 	for _, a := range frozen {
-		subject := "service " + a.Scope
+		subject, service := "service "+a.Scope, a.Scope
 		if a.Scope == session.WholePlane {
-			subject = "all services"
+			subject, service = "all services", ""
 		}
 		if a.Reason != session.FreezeRestart {
-			active["session"] = append(active["session"], fmt.Sprintf("%s: endpoint removals are frozen: %s, %d endpoints retained", subject, a.Reason, a.Held))
+			text := fmt.Sprintf("%s: endpoint removals are frozen: %s, %d endpoints retained", subject, a.Reason, a.Held)
+			active["session"] = append(active["session"], alarm.Alarm{Source: "session", ID: a.Scope + "/" + a.Reason, Service: service, Text: text})
 		}
 	}
 	return active, err
+}
+
+// releaseAlarms has one alarm for each service whose release has an incident.
+func releaseAlarms(rollouts *rollout.Controller) (alarms []alarm.Alarm) {
+	for _, incident := range rollouts.Incidents() {
+		alarms = append(alarms, alarm.Alarm{ID: incident.Service, Service: incident.Service, Text: incident.Text()})
+	}
+	return alarms
 }
 
 // alarmRewind reports a sign of lost data until an hour after the last one.

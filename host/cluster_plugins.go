@@ -31,7 +31,7 @@ func (h *Host) followPluginPins(probes *plugintrial.RecentProbes, checks *evalua
 		Store: h.store.Store, Audit: h.store.Audit, HostID: h.store.HostID, Dir: h.cluster.dir,
 		Hosts: h.store.Cluster.PeersWithin, PeerCredentials: h.identity.PeerCredentials(),
 	}
-	h.alarms.Poll("cluster-plugins", h.cluster.pins.Alarms)
+	h.alarms.PollTexts("cluster-plugins", h.cluster.pins.Alarms)
 	member := &external.Member{
 		Dir: h.cluster.dir, LocalDir: h.plugins.LocalDir(), Host: h.plugins.Host, Reload: h.plugins.Reload,
 		Cluster: h.cluster.pins, Mirror: true, Logger: h.log.Named("cluster-plugins"),

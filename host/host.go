@@ -115,7 +115,7 @@ func New(c *config.Config, log hclog.Logger) (_ *Host, err error) {
 		return nil, err
 	}
 	h.plugins.SetStore(h.store)
-	h.alarms.Poll("store", h.storeAlarms)
+	h.alarms.PollTexts("store", h.storeAlarms)
 	h.registerMetrics()
 	h.http = httpserver.New(httpserver.Options{
 		Config: c, MTLS: h.identity.MTLS(), Metrics: h.metrics, Logger: log,

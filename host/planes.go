@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/internal/domain/watchers"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/internal/wiring/auditjobs"
 	"github.com/dodona-project/dodona/host/internal/wiring/loop"
 	"github.com/dodona-project/dodona/host/internal/wiring/pluginadapter"
@@ -152,20 +153,20 @@ func (h *Host) wire() error {
 
 	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
-	h.alarms.Poll("residency", control.Presence.Alarms)
-	h.alarms.Poll("plugins", h.plugins.Alarms)
-	h.alarms.Poll("audit", st.Audit.Damaged)
-	h.alarms.Poll(notify.IncidentSource, rollouts.Alarms)
+	h.alarms.PollTexts("residency", control.Presence.Alarms)
+	h.alarms.PollTexts("plugins", h.plugins.Alarms)
+	h.alarms.PollTexts("audit", st.Audit.Damaged)
+	h.alarms.Poll(notify.IncidentSource, func() []alarm.Alarm { return releaseAlarms(rollouts) })
 	h.alarms.Count(notify.IncidentSource, func() int { return summary.CountUrgent(rollouts.Incidents()) })
 	notifier.Releases = rollouts
-	h.alarms.Poll("snapshot", p.feeds.Alarms)
-	h.alarms.Poll("check", checks.Alarms)
-	h.alarms.Poll("supply", supplier.Problems)
-	h.alarms.Poll("pool", p.pool.Alarms)
+	h.alarms.Poll("snapshot", p.feeds.TypedAlarms)
+	h.alarms.Poll("check", checks.TypedAlarms)
+	h.alarms.PollTexts("supply", supplier.Problems)
+	h.alarms.PollTexts("pool", p.pool.Alarms)
 	if issuer := h.identity.Issuer(); issuer != nil {
-		h.alarms.Poll("identity", issuer.Alarms)
+		h.alarms.PollTexts("identity", issuer.Alarms)
 	}
-	h.alarms.Poll("adoption", st.Cluster.Monitor.Alarms)
+	h.alarms.PollTexts("adoption", st.Cluster.Monitor.Alarms)
 
 	p.loops = slices.Concat([]loop.Loop{
 		loop.New("sessions", p.sessions.Run),

@@ -9,7 +9,9 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/identity"
+	"github.com/dodona-project/dodona/host/internal/domain/notify"
 	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -33,6 +35,8 @@ type HostAdmin struct {
 	Identities *identity.Issuer    // nil: this host issues none, or waits for its store
 	Archive    *audit.Retention    // nil while the host waits for its store
 	Pins       *pluginpins.Service // likewise
+
+	TypedAlarms func() []alarm.Alarm // replaces Alarms, if set
 }
 
 // GetHost shows what this host is and how it is. It answers while the store does not.
@@ -40,7 +44,10 @@ func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*don
 	info := s.Store.Info()
 	h := &donav1.HostStatus{
 		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: info.State,
-		Alarms: s.Alarms(), StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity),
+		StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity),
+	}
+	for _, a := range s.ownAlarms() {
+		addAlarm(h, a)
 	}
 	if err := s.fromStore(ctx, h); err != nil && !away(err) {
 		return nil, err
@@ -67,16 +74,38 @@ func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err er
 	}
 	frozen, err := s.Sessions.Alarms(ctx)
 	for _, a := range frozen {
+		service := a.Scope
 		if a.Scope == session.WholePlane {
-			a.Scope = "all services"
+			a.Scope, service = "all services", ""
 		}
 		if a.Reason == session.FreezePaused {
 			a.Reason = "a host or its store paused"
 		}
-		h.Alarms = append(h.Alarms, fmt.Sprintf("endpoint removals for %s are frozen until %s: %s, %d endpoints retained",
-			a.Scope, a.Until.UTC().Format("15:04:05"), a.Reason, a.Held))
+		text := fmt.Sprintf("endpoint removals for %s are frozen until %s: %s, %d endpoints retained",
+			a.Scope, a.Until.UTC().Format("15:04:05"), a.Reason, a.Held)
+		addAlarm(h, alarm.Alarm{Source: "session", Service: service, Text: text})
 	}
 	return err
+}
+
+func (s *HostAdmin) ownAlarms() (alarms []alarm.Alarm) {
+	if s.TypedAlarms != nil {
+		return s.TypedAlarms()
+	}
+	for _, text := range s.Alarms() {
+		alarms = append(alarms, alarm.Alarm{Text: text})
+	}
+	return alarms
+}
+
+// addAlarm keeps the two lists of a status in step.
+func addAlarm(h *donav1.HostStatus, a alarm.Alarm) {
+	alert := &donav1.Alert{Kind: donav1.Alert_KIND_OTHER, Text: a.Text, Service: a.Service, Source: a.Source}
+	if a.Source == notify.IncidentSource && a.Service != "" {
+		alert.Kind = donav1.Alert_KIND_RELEASE
+	}
+	h.Alarms = append(h.Alarms, a.Text)
+	h.TypedAlarms = append(h.TypedAlarms, alert)
 }
 
 // away reports whether an error says that the store cannot be used now, which its

@@ -90,7 +90,6 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 		if err := s.Plane.AddVariantStatus(tx, built, reply); err != nil {
 			return err
 		}
-		coverDelayedRetirements(reply)
 		reply.Health, err = callers.Explain(tx, s.Plane, reply)
 		return err
 	})
@@ -103,16 +102,6 @@ func (s *ControlPlane) status(ctx context.Context, name string, before *service.
 	reply.Watchers, reply.Health.Alarms = s.watchers(name), s.alarmsFor(name)
 	s.addXDSStatus(reply, built)
 	return reply, built, nil
-}
-
-// coverDelayedRetirements makes them details of a release's incident, which is what delays them.
-func coverDelayedRetirements(reply *donav1.StatusReply) {
-	summary := reply.Rollout.GetSummary()
-	for _, warning := range reply.Warnings {
-		if len(summary.GetDetails()) > 0 && strings.HasPrefix(warning, "the retirement of ") {
-			summary.Details = append(summary.Details, warning)
-		}
-	}
 }
 
 // alarmsFor returns the alarms that can explain a service's trouble. It omits those that name

@@ -2,12 +2,12 @@ package check
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -69,12 +69,23 @@ func reason(seen *statev1.CheckSeen) string {
 
 // Alarms are the scopes where targets that fail are kept, as of the last look.
 func (b *Broker) Alarms() []string {
+	return append([]string{}, alarm.Texts(b.TypedAlarms())...)
+}
+
+// servicePlane is the plane whose scopes are services.
+const servicePlane = "service"
+
+// TypedAlarms returns Alarms with their facts, for the rest of the host.
+func (b *Broker) TypedAlarms() (alarms []alarm.Alarm) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	lines := make([]string, 0, len(b.alarms))
-	for g, alarm := range b.alarms {
-		lines = append(lines, fmt.Sprintf("checks of %s %s: %s", g.plane, g.scope, alarm))
+	for g, problem := range b.alarms {
+		a := alarm.Alarm{ID: g.plane + "/" + g.scope, Text: fmt.Sprintf("checks of %s %s: %s", g.plane, g.scope, problem)}
+		if g.plane == servicePlane {
+			a.Service = g.scope
+		}
+		alarms = append(alarms, a)
 	}
-	slices.Sort(lines)
-	return lines
+	alarm.Sort(alarms)
+	return alarms
 }

@@ -91,6 +91,8 @@ func describeAccepted(tx store.ReadTx, r *statev1.Rollout, st *donav1.RolloutSta
 		return nil
 	}
 	warnings, err := rollouts.AcceptWarnings(tx, r, rollouts.AcceptList(r))
-	st.Warnings = append(st.Warnings, warnings...)
+	for _, text := range warnings {
+		addWarnings(st, &donav1.Alert{Kind: donav1.Alert_KIND_ACCEPT_LIST, Text: text})
+	}
 	return err
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -118,7 +117,7 @@ func (c *Controller) addAfterPromotion(tx store.ReadTx, service string, r *state
 	queries := planOf(r.GetSpec()).Queries
 	for _, result := range results {
 		if i := slices.IndexFunc(queries, func(q Query) bool { return q.Name == result.Name }); i >= 0 {
-			st.Analysis[i] = bounded(proto.CloneOf(result), queries[i])
+			st.Analysis[i] = bounded(storedChecks(result)[0], queries[i])
 		}
 	}
 	return err

@@ -9,10 +9,11 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/store"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// alarm describes what needs an operator's attention; empty if nothing does.
-func (s State) alarm() string {
+// alarm describes what needs an operator's attention; nil if nothing does.
+func (s State) alarm() *donav1.Alert {
 	switch {
 	case !s.Phase.Live():
 	case s.deferred != 0:
@@ -20,11 +21,13 @@ func (s State) alarm() string {
 		if s.deferred == Aborted {
 			action = "abort"
 		}
-		return fmt.Sprintf("%s of %s is deferred until %s can serve: restore %[3]s or roll out a fix", action, s.Plan.Canary, s.Plan.Stable)
+		text := fmt.Sprintf("%s of %s is deferred until %s can serve: restore %[3]s or roll out a fix", action, s.Plan.Canary, s.Plan.Stable)
+		return &donav1.Alert{Kind: donav1.Alert_KIND_DEFERRED, Text: text, Variant: s.Plan.Canary}
 	case s.stalled >= s.Plan.deadline() && s.Phase != Paused:
-		return fmt.Sprintf("rollout of %s exceeded its progress deadline of %s", s.Plan.Canary, s.Plan.deadline())
+		text := fmt.Sprintf("rollout of %s exceeded its progress deadline of %s", s.Plan.Canary, s.Plan.deadline())
+		return &donav1.Alert{Kind: donav1.Alert_KIND_DEADLINE_EXCEEDED, Text: text, Variant: s.Plan.Canary}
 	}
-	return ""
+	return nil
 }
 
 // Alarms has one line for each service with a deferred rollback, an exceeded progress deadline, a failing

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"math"
@@ -147,6 +148,7 @@ type Check struct {
 	Began    time.Time // store clock; zero for the gate and when nothing was measured
 	Result   Result    // what it was judged by; zero for the gate
 
+	cause    donav1.AnalysisResult_Cause // the fact that Detail describes; 0 = CAUSE_OTHER
 	effects  verdict.Effects
 	delayed  bool // within its initial delay
 	advisory bool // recorded, but without effect
@@ -154,9 +156,15 @@ type Check struct {
 	runningSince time.Time // wall clock; zero unless a check that runs once is in flight
 }
 
-// with returns the check with another verdict.
+// with returns the check with another verdict, and no particular cause.
 func (c Check) with(verdict Verdict, format string, args ...any) Check {
-	c.Verdict, c.Detail = verdict, fmt.Sprintf(format, args...)
+	c.Verdict, c.Detail, c.cause = verdict, fmt.Sprintf(format, args...), 0
+	return c
+}
+
+// because returns the check with the cause that its detail describes.
+func (c Check) because(cause donav1.AnalysisResult_Cause) Check {
+	c.cause = cause
 	return c
 }
 
@@ -164,6 +172,10 @@ func (c Check) with(verdict Verdict, format string, args ...any) Check {
 func (c Check) proto() *donav1.AnalysisResult {
 	r := &donav1.AnalysisResult{Name: c.Name, Verdict: c.Verdict.proto(), Value: c.Value, Detail: c.Detail, Provider: c.Provider, Bound: c.Bound, HasValue: c.HasValue}
 	r.Advisory, r.RunningSinceUnix = c.advisory, units.ToMS(c.runningSince)/1000
+	r.Cause = cmp.Or(c.cause, donav1.AnalysisResult_CAUSE_OTHER)
+	if c.effects.NoLimit && c.Verdict == Pass {
+		r.Cause = donav1.AnalysisResult_CAUSE_NO_LIMIT
+	}
 	if !c.Began.IsZero() {
 		r.CheckedUnix, r.HostId = c.Result.Wall.Unix(), c.Result.host
 		if len(c.Result.Took.Evidence) > 0 {
@@ -187,16 +199,16 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 	switch {
 	case r.Began.IsZero():
 		c.Detail, c.effects.Pending = "not measured yet", true
-		return c
+		return c.because(donav1.AnalysisResult_CAUSE_NOT_MEASURED)
 	case r.Rollout != rollout || r.Step != step && q.when != beforeTraffic:
 		c.Result = Result{}
 		c.Detail, c.effects.Pending = "stale: measured in another step", true
-		return c
+		return c.because(donav1.AnalysisResult_CAUSE_EARLIER_STEP)
 	}
 	c.Began = r.Began
 	if q.stale(r, now) {
 		c.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", now.Sub(r.Began).Round(time.Second), q.fresh())
-		return c
+		return c.because(donav1.AnalysisResult_CAUSE_EXPIRED)
 	}
 	c.Verdict, c.Detail = q.compare(r.Took)
 	c.effects.NoData = c.Verdict == Missing && !q.advisory
@@ -206,6 +218,9 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 		if c.Verdict != Missing && bounded && !slices.Contains(strings.Fields(c.Detail), number(v)) {
 			c.Detail += "; value " + number(v)
 		}
+	}
+	if noPages := q.Name == rehearsal.CheckName && c.HasValue && c.Value == 0; noPages && c.Verdict == Pass {
+		return c.because(donav1.AnalysisResult_CAUSE_NOTHING_COMPARED)
 	}
 	return c
 }

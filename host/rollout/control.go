@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/oldtext"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -43,7 +44,8 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		case isOp && op == RollBack:
 			after, event, err = c.rollBack(tx, actor, req)
 		case isOp:
-			after, event, err = c.operate(tx, actor, service, op, req.GetReason())
+			withdrawal := req.GetWithdrawal() || oldtext.IsWithdrawal(req.GetReason())
+			after, event, err = c.carryOut(tx, actor, service, command{op, req.GetReason(), withdrawal})
 		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
 			after, event, err = c.rollBackTo(tx, actor, req)
 		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE:
@@ -63,7 +65,7 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 	c.took(service, event, after)
 	c.again()
 	if status == nil { // a quarantine without a rollout
-		status = &donav1.RolloutStatus{Service: service}
+		status = &donav1.RolloutStatus{Service: service, Cause: donav1.RolloutStatus_CAUSE_OTHER}
 	}
 	return status, nil
 }
@@ -95,6 +97,18 @@ func (c *Controller) AbortIn(tx store.Tx, actor, service, reason string) (commit
 }
 
 func (c *Controller) operate(tx store.Tx, actor, service string, op Op, reason string) (*statev1.Rollout, Event, error) {
+	return c.carryOut(tx, actor, service, command{op: op, reason: reason})
+}
+
+// A command is what an operator requests.
+type command struct {
+	op         Op
+	reason     string
+	withdrawal bool
+}
+
+func (c *Controller) carryOut(tx store.Tx, actor, service string, cmd command) (*statev1.Rollout, Event, error) {
+	op := cmd.op
 	s, err := c.scene(tx, service)
 	if err != nil {
 		return nil, None, err
@@ -102,7 +116,7 @@ func (c *Controller) operate(tx store.Tx, actor, service string, op Op, reason s
 	if s == nil {
 		return nil, None, refusal.New(refusal.NotFound, "service %s has no rollout", service)
 	}
-	s.evidence.Op, s.evidence.OpReason = op, reason
+	s.evidence.Op, s.evidence.OpReason, s.evidence.withdrawal = op, cmd.reason, cmd.withdrawal
 	d := Step(s.state, s.evidence, s.now)
 	if d.Refused != "" {
 		if op == RollBack && s.state.Phase == RolledBack {

@@ -217,8 +217,8 @@ func (c *Controller) round(ctx context.Context, only scope) {
 		if only == everything && r != nil {
 			running[e.Member] = r.GetId()
 			c.evaluate(ctx, e.Member, r)
-			if s, err := stateOf(r); err == nil && s.alarm() != "" {
-				alarms[e.Member] = []string{s.alarm()}
+			if s, err := stateOf(r); err == nil && s.alarm() != nil {
+				alarms[e.Member] = []string{s.alarm().Text}
 			}
 			if slices.Contains(failing, e.Member) && !slices.Contains(pending, e.Member) {
 				_, _ = c.watchVariants(ctx, e.Member, alarms) // only a pending service has checks after a promotion

@@ -121,14 +121,14 @@ func trafficChecks(in *verdict.Input) (checks []Check) {
 func (c Check) rule() verdict.Check {
 	return verdict.Check{
 		Name: c.Name, Provider: c.Provider, Verdict: verdict.Verdict(c.Verdict),
-		Value: c.Value, HasValue: c.HasValue, Bound: c.Bound, Detail: c.Detail, Effects: c.effects,
+		Value: c.Value, HasValue: c.HasValue, Bound: c.Bound, Detail: c.Detail, Cause: c.cause, Effects: c.effects,
 	}
 }
 
 // from returns the check with the result of a rule.
 func (c Check) from(r verdict.Check) Check {
 	c.Name, c.Provider, c.Bound = r.Name, r.Provider, r.Bound
-	c.Verdict, c.Detail, c.effects = Verdict(r.Verdict), r.Detail, r.Effects
+	c.Verdict, c.Detail, c.cause, c.effects = Verdict(r.Verdict), r.Detail, r.Cause, r.Effects
 	c.Value, c.HasValue = r.Value, r.HasValue
 	return c
 }

@@ -17,7 +17,7 @@ func (d *Decision) operate(s State, e Evidence, now time.Time) {
 		return otherwise
 	}
 	if s.deferred != 0 && e.Op != Abort && e.Op != RollBack && e.Op != Supersede {
-		d.Refused = s.alarm()
+		d.Refused = s.alarm().GetText()
 		return
 	}
 	switch e.Op {
@@ -33,7 +33,7 @@ func (d *Decision) operate(s State, e Evidence, now time.Time) {
 		if s.awaitingApproval {
 			n.approved, n.LastTick = true, now
 			d.move(Resumed, Progressing, "operator", words("approved by an operator"))
-			return
+			break
 		}
 		if e.Op == Approve {
 			d.Refused = fmt.Sprintf("no step is awaiting approval: the rollout is %s", s.Phase)
@@ -48,13 +48,21 @@ func (d *Decision) operate(s State, e Evidence, now time.Time) {
 	case PromoteStep, PromoteAll:
 		d.promote(s, e, now, words("promoted by an operator"))
 	case Abort:
-		d.withdraw(Aborted, e, "operator", words("aborted by an operator"))
+		cause := byOperator
+		if e.withdrawal {
+			cause = byWithdrawal
+		}
+		d.withdraw(Aborted, e, cause, "operator", words("aborted by an operator"))
+		return
 	case RollBack:
-		d.withdraw(RolledBack, e, "operator", words("rolled back by an operator"))
+		d.withdraw(RolledBack, e, byOperator, "operator", words("rolled back by an operator"))
 	case Supersede:
 		d.move(Replaced, Superseded, "operator", words("superseded by another rollout"))
 	default:
 		d.Refused = fmt.Sprintf("%s is not a rollout action", e.Op)
+	}
+	if d.Event != None {
+		n.cause = byOperator
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/support/text"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // gated reports whether the canary must not receive any request, not even by failover,
@@ -64,4 +65,24 @@ func (s State) waitingFor(queries []Check, e Evidence) string {
 		return "the first step is about to begin"
 	}
 	return s.Reason + e.fleet.StartupNote() + e.fleet.CrashNote()
+}
+
+// awaitsHealth reports whether the rollout lacks endpoints, and one has not passed its health check yet.
+func (s State) awaitsHealth(e Evidence) bool {
+	_, short := s.capacityCheck(e)
+	_, incomplete := s.boundaryCheck(e)
+	return e.fleet.Starting > 0 && (e.Endpoints == 0 || short || incomplete)
+}
+
+// waitingCause has the facts of waitingFor.
+func (s State) waitingCause(queries []Check, e Evidence) transitionCause {
+	switch aboutToBegin := e.Endpoints > 0 && s.gated() && len(s.blockers(queries, e)) == 0; {
+	case aboutToBegin:
+		return transitionCause{}
+	case e.fleet.LastCrash != "":
+		return transitionCause{kind: donav1.RolloutStatus_CAUSE_CRASHED_AT_STARTUP}
+	case s.awaitsHealth(e):
+		return transitionCause{kind: donav1.RolloutStatus_CAUSE_STARTING}
+	}
+	return s.cause
 }

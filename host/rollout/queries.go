@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -132,8 +133,9 @@ func (s State) queryChecks(e Evidence, now time.Time) (checks []Check, counted [
 		}
 		if c.Verdict == Missing && !r.runningSince.IsZero() {
 			earlier := "; the last attempt: " + c.Detail
+			c.cause = donav1.AnalysisResult_CAUSE_RETRYING
 			if c.effects.Pending {
-				earlier = ""
+				earlier, c.cause = "", donav1.AnalysisResult_CAUSE_RUNNING
 			}
 			c.runningSince, c.Detail = r.runningSince, fmt.Sprintf("running on host %s, for at most %s%s", r.runningOn, q.Timeout, earlier)
 		}

@@ -86,7 +86,7 @@ func stateOf(r *statev1.Rollout) (State, error) {
 		stepsStarted: r.GetStepsStartedMs(), queryFailures: r.GetQueryFailures(),
 		reinstated: r.GetReinstated(), withdrawnShare: r.GetWithdrawnShare(), readyForTests: r.GetReadyForTests(),
 		crashesSince: units.FromMS(r.GetCrashesSinceMs()), draw: r.GetDraw(), fullShareFailures: r.GetFullShareFailures(),
-		pause: r.GetPause(), usual: r.GetUsual(),
+		pause: r.GetPause(), usual: r.GetUsual(), cause: causeOf(r),
 		capacity: capacityWait{elapsed: units.Millis(r.GetCapacityWaitMs()), seen: int(r.GetCapacitySeen()), expired: r.GetCapacityWaived()},
 	}
 	switch {
@@ -118,7 +118,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 	r.CapacityWaitMs, r.CapacitySeen = uint64(n.capacity.elapsed.Milliseconds()), uint32(n.capacity.seen)
 	r.CapacityWaived, r.ReadyForTests = n.capacity.expired, n.readyForTests
 	r.Draw, r.FullShareFailures, r.CrashesSinceMs = n.draw, n.fullShareFailures, units.ToMS(n.crashesSince)
-	r.Pause = n.pause
+	r.Pause, r.Cause = n.pause, n.cause.stored(n.Reason)
 	if len(d.Checks) > 0 { // otherwise the last evidence stays on display
 		r.CanaryRequests, r.CanaryErrors = counts.Requests, counts.Errors
 		r.Analysis, r.AnalysisBeganMs, r.BuiltinChecks = nil, nil, nil
@@ -133,7 +133,8 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 			continue
 		}
 		if !n.Phase.Live() && !c.runningSince.IsZero() {
-			c.runningSince, c.Detail = time.Time{}, "cancelled, because the rollout ended"
+			c = c.with(c.Verdict, "cancelled, because the rollout ended")
+			c.runningSince = time.Time{}
 		}
 		r.Analysis = append(r.Analysis, c.proto())
 		r.BreachDifferences = append(r.BreachDifferences, c.namedDifferences()...)

@@ -356,6 +356,7 @@ func (p *Prepared) begin(tx store.Tx, actor string, before *scene) (*statev1.Rol
 		Reason:          "waiting for an eligible endpoint of " + spec.GetCanaryVariant(),
 		FallbackVariant: lastResortFor(before, req), Previous: stillToVerify(before, req), CrashesSinceMs: p.crashesSinceMS,
 	}
+	r.Cause = transitionCause{}.stored(r.Reason)
 	s, err := stateOf(r)
 	if err != nil {
 		return nil, err

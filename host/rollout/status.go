@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
@@ -43,6 +41,10 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 	if err != nil {
 		return nil, err
 	}
+	if in.SuccessorAlarm != "" {
+		failing := &donav1.Alert{Kind: donav1.Alert_KIND_SUCCESSOR_FAILING, Text: in.SuccessorAlarm, Variant: in.Replaced.GetFailingSuccessor()}
+		st.TypedAlarms = append(st.TypedAlarms, failing)
+	}
 	st.Summary = summary.Of(in)
 	return st, nil
 }
@@ -68,7 +70,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		StepStartedUnix: r.GetStepStartedUnixMs() / 1000, DwellMs: uint64(max(0, s.Dwell-s.unmeasured).Milliseconds()),
 		CanaryRequests: counts.Requests, CanaryErrors: counts.Errors, CanaryCrashes: s.crashes,
 		CanaryAbandoned: tally.Total(e.Traffic.Step.Canary.GetAbandoned()), CanaryWaiting: open.Waiting(0), CanaryStreams: open.Streams(),
-		AwaitingApproval: s.awaitingApproval, Alarm: s.alarm(), Automatic: r.GetSpec().GetAuto(),
+		AwaitingApproval: s.awaitingApproval, Automatic: r.GetSpec().GetAuto(),
 	}
 	if update := e.fleet.Update; update != nil {
 		st.TrafficBasisPoints = rolling.Pods{Canary: e.Endpoints, Stable: e.fleet.StableEndpoints, Proxies: int(update.JoinedProxies)}.Share(s.trafficShare())
@@ -87,7 +89,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	}
 	if s.Phase.Live() {
 		st.RequestsNeeded = in.RequestsNeeded()
-		st.Warnings = in.Warnings()
+		addWarnings(st, in.Warnings()...)
 	} else {
 		st.EndedUnix = r.GetEndedMs() / 1000
 	}
@@ -105,11 +107,14 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 	if err != nil {
 		return nil, err
 	}
-	st.Warnings = append(st.Warnings, suspicions...)
+	addWarnings(st, suspicions...)
 	unreported := st.RequestsNeeded > 0 && counts.Requests == 0 && e.Traffic.Step.Stable.GetRequests() == 0
 	evaluating := s.inStep() && s.deferred == 0
-	if st.Alarm != "" && evaluating && unreported {
-		st.Alarm += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
+	if alarm := s.alarm(); alarm != nil {
+		if evaluating && unreported {
+			alarm.Text += "; no caller reports requests: send them through dona proxy or the SDK, or set no_traffic"
+		}
+		st.Alarm, st.TypedAlarms = alarm.Text, []*donav1.Alert{alarm}
 	}
 	for i, q := range s.Plan.Queries {
 		st.Analysis = append(st.Analysis, shown(r, s, e, i, q, tx.Now()))
@@ -132,7 +137,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 			st.Analysis = append(st.Analysis, check.proto())
 		}
 	case len(r.GetBuiltinChecks()) > 0:
-		st.Analysis = append(st.Analysis, r.GetBuiltinChecks()...)
+		st.Analysis = append(st.Analysis, storedChecks(r.GetBuiltinChecks()...)...)
 	case s.Phase == Promoted && !s.Unverified && s.StepStarted.IsZero(): // a switch has no checks
 	default:
 		st.Analysis = append(st.Analysis, Check{}.from(in.IdleCheck()).proto())
@@ -142,9 +147,11 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 			return nil, err
 		}
 	}
+	s.cause.publish(st)
 	if st.Reason = reason(s, e, st); s.Phase == Pending {
 		queries, _ := s.queryChecks(e, tx.Now())
 		st.Reason = s.waitingFor(queries, e)
+		s.waitingCause(queries, e).publish(st)
 	}
 	if r.GetVerifyAfterUnix() != 0 && s.withdrawnShare > verdict.MaxComparableShare {
 		st.Reason += "; verifying that " + s.Plan.Stable + " can serve"
@@ -155,22 +162,22 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 // shown is a query's newest check as the record has it, aged to now.
 func shown(r *statev1.Rollout, s State, e Evidence, i int, q Query, now time.Time) *donav1.AnalysisResult {
 	if i >= len(r.GetAnalysis()) || i >= len(r.GetAnalysisBeganMs()) {
-		c := Check{Name: q.Name, Provider: q.Provider, Detail: "not measured yet", advisory: q.advisory}
+		c := Check{Name: q.Name, Provider: q.Provider, Detail: "not measured yet", cause: donav1.AnalysisResult_CAUSE_NOT_MEASURED, advisory: q.advisory}
 		if q.gatesTraffic() && !s.gated() {
-			c = c.with(Pass, "applies only before the first step")
+			c = c.with(Pass, "applies only before the first step").because(donav1.AnalysisResult_CAUSE_NOT_APPLICABLE)
 			// A new step clears the record's checks, but the result from before the first one remains.
 			if i < len(e.Results) {
 				if result := q.judge(e.Results[i], s.ID, s.Step, now); result.Verdict == Pass {
-					c.Detail = result.Detail
+					c.Detail, c.cause = result.Detail, result.cause
 				}
 			}
 		}
 		return bounded(c.proto(), q)
 	}
-	result := proto.CloneOf(r.GetAnalysis()[i])
+	result := storedChecks(r.GetAnalysis()[i])[0]
 	began := units.FromMS(r.GetAnalysisBeganMs()[i])
 	if age := now.Sub(began); s.inStep() && s.deferred == 0 && !q.once() && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
-		result.Verdict = donav1.Verdict_VERDICT_MISSING
+		result.Verdict, result.Cause = donav1.Verdict_VERDICT_MISSING, donav1.AnalysisResult_CAUSE_EXPIRED
 		result.Detail = fmt.Sprintf("stale: measured %s ago, valid for %s", age.Round(time.Second), q.fresh())
 	}
 	return bounded(result, q)

@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -48,6 +49,7 @@ type State struct {
 	fullShareFailures          uint32
 	pause                      *statev1.CanaryPause
 	usual                      *statev1.Histogram
+	cause                      transitionCause
 }
 
 // inStep reports whether a step has begun and is being judged.
@@ -99,7 +101,8 @@ type Evidence struct {
 	Results   []Result // the newest of each query, in the plan's order; may be short
 	Traffic   Traffic
 
-	fleet verdict.Fleet // Endpoints and Heartbeat override its fields
+	withdrawal bool          // see ControlRolloutRequest.withdrawal
+	fleet      verdict.Fleet // Endpoints and Heartbeat override its fields
 }
 
 // Decision is what Step decided. With Event None and Refused empty, Next
@@ -151,7 +154,7 @@ func Step(s State, e Evidence, now time.Time) Decision {
 	n.capacity.tick(e.Endpoints, served)
 	switch {
 	case s.deferred != 0:
-		d.withdraw(s.deferred, e, "stable available", s.Reason)
+		d.withdraw(s.deferred, e, s.cause, "stable available", s.Reason)
 	case !s.inStep():
 		d.prepare(e, served, now)
 	default:
@@ -242,7 +245,11 @@ func (d *Decision) stall(e Evidence, elapsed time.Duration, why string) bool {
 	case !n.Plan.spec.GetAbortOnDeadline():
 		return false
 	}
-	d.withdraw(to, e, "deadline", fmt.Sprintf("progress deadline of %s exceeded: %s", n.Plan.deadline(), why))
+	cause := transitionCause{kind: donav1.RolloutStatus_CAUSE_DEADLINE}
+	if n.awaitsHealth(e) {
+		cause.kind = donav1.RolloutStatus_CAUSE_NEVER_HEALTHY
+	}
+	d.withdraw(to, e, cause, "deadline", fmt.Sprintf("progress deadline of %s exceeded: %s", n.Plan.deadline(), why))
 	return true
 }
 
@@ -292,13 +299,15 @@ func (s *State) countGone(present bool, served time.Duration, now time.Time) {
 func (d *Decision) breached(e Evidence, now time.Time) bool {
 	in := d.Next.input(e, now)
 	cause, reason := in.FleetBreach()
+	typed := transitionCause{kind: donav1.RolloutStatus_CAUSE_CANARY_FAILED}
 	if i := firstBreach(d.Checks); i >= 0 {
 		c := d.Checks[i]
 		d.Decisive = &c
 		cause, reason = "breach", in.BreachReason(i, c.rule())
+		typed = transitionCause{donav1.RolloutStatus_CAUSE_BREACH, c.Name}
 	}
 	if cause != "" {
-		d.withdraw(RolledBack, e, cause, reason)
+		d.withdraw(RolledBack, e, typed, cause, reason)
 	}
 	return cause != ""
 }
@@ -340,7 +349,7 @@ func (d *Decision) redraw(e Evidence, now time.Time) {
 
 // withdraw ends the rollout as RolledBack or Aborted. If stable cannot take the
 // traffic, it holds instead, with the canary serving what stable cannot.
-func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
+func (d *Decision) withdraw(to Phase, e Evidence, typed transitionCause, cause, reason string) {
 	n := &d.Next
 	if n.deferred == RolledBack {
 		to = RolledBack // an abort does not cancel the quarantine
@@ -372,7 +381,7 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 		keep := n.inStep() && e.Endpoints > 0 && e.traffic().OnlyStableFails()
 		if n.deferred != to || n.keepSplit != keep || n.reinstated {
 			d.move(Held, Holding, "stable unavailable", reason)
-			n.deferred, n.keepSplit = to, keep
+			n.deferred, n.keepSplit, n.cause = to, keep, typed
 		}
 		return
 	}
@@ -381,13 +390,14 @@ func (d *Decision) withdraw(to Phase, e Evidence, cause, reason string) {
 		event, d.Quarantine = Rollback, true
 	}
 	d.move(event, to, cause, reason)
-	n.deferred, n.keepSplit = 0, false
+	n.deferred, n.keepSplit, n.cause = 0, false, typed
 }
 
 func (d *Decision) move(event Event, to Phase, cause, reason string) {
 	d.Event, d.Cause = event, cause
 	d.Next.endPause()
 	d.Next.Phase, d.Next.Reason, d.Next.reinstated = to, reason, false
+	d.Next.cause = transitionCause{}
 	if to != Paused {
 		d.Next.PausedFrom, d.Next.awaitingApproval = 0, false
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
@@ -65,9 +66,10 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 	s := d.Next
 	st := &donav1.RolloutStatus{
 		Service: r.Spec.GetService(), CanaryVariant: s.Plan.Canary, StableVariant: s.Plan.Stable, Steps: s.Plan.Steps,
-		Reason: r.Reason, Analysis: slices.Concat(r.Analysis, r.BuiltinChecks), CanaryRequests: r.CanaryRequests, CanaryErrors: r.CanaryErrors,
+		Reason: r.Reason, Analysis: storedChecks(slices.Concat(r.Analysis, r.BuiltinChecks)...), CanaryRequests: r.CanaryRequests, CanaryErrors: r.CanaryErrors,
 		Difference: cmp.Or(differencesOf(r)...), Differences: classify.Uncovered(r.Accepted, r.AllDifferences),
 	}
+	s.cause.publish(st)
 	if d.Decisive != nil { // a check after the promotion is not in the record
 		st.Analysis = append(st.Analysis, d.Decisive.proto())
 	}
@@ -81,7 +83,8 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 	withdraws := d.Event == Rollback || d.Event == WasAborted || s.deferred != 0
 	if !withdraws && c.variants.Records != nil {
 		if history, err := c.variants.Records.VariantHistory(tx, st.Service); err == nil {
-			in.History, st.Warnings = history, history.GetSuspicions().GetWarnings()
+			in.History = history
+			addWarnings(st, variants.Suspected(history)...)
 		}
 	}
 	return summary.Of(in)

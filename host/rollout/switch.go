@@ -45,6 +45,7 @@ func (c *Controller) switchTo(tx store.Tx, actor string, spec *donav1.StartRollo
 	}
 	d := Decision{Next: s.state}
 	d.move(Promote, Promoted, "operator", reason)
+	d.Next.cause = byOperator
 	_, err = c.commit(tx, service, s, d, actor)
 	return p.id, err
 }

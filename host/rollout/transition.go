@@ -30,7 +30,7 @@ func (c *Controller) announce(tx store.Tx, service string, s *scene, d Decision,
 	t.NextPercent = float64(d.Next.trafficShare()) / units.PerPercent
 	t.Summary = c.summaryOfTransition(tx, d, next, s.evidence.fleet)
 	if d.Next.deferred != 0 {
-		t.Alarm = d.Next.alarm()
+		t.Alarm = d.Next.alarm().GetText()
 	}
 	return c.o.Changed(tx, t)
 }

@@ -131,14 +131,14 @@ func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.
 	}
 	s.record.BreachDifferences = withoutEmpty([]string{breach.Difference})
 	s.record.AllDifferences = s.record.BreachDifferences
-	d := Decision{Next: s.state}
+	d, cause := Decision{Next: s.state}, transitionCause{kind: breach.Cause}
 	if breach.Check != nil {
 		check, err := checkAfterPromotion(tx, breach.Watch, breach.Check)
 		if err != nil {
 			return nil, err
 		}
-		d.Decisive = &check
+		d.Decisive, cause.check = &check, check.Name
 	}
-	d.withdraw(RolledBack, s.evidence, "breach", breach.Reason)
+	d.withdraw(RolledBack, s.evidence, cause, "breach", breach.Reason)
 	return a.commit(tx, service, s, d, actor)
 }

@@ -155,6 +155,7 @@ func (c *Controller) reinstate(tx store.Tx, service string, s, current *scene) (
 	}
 	d := Decision{Next: s.state}
 	d.move(Held, Holding, "stable unavailable", s.state.Reason)
+	d.Next.cause = s.state.cause
 	d.Next.deferred, d.Next.reinstated = s.state.Phase, s.evidence.fleet.StableBroken
 	return c.commit(tx, service, s, d, actor)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/lastresort"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/planweight"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -39,7 +40,7 @@ type LastResortMonitor struct {
 	since    time.Time             // store clock; start of the current run of successful passes
 	last     time.Time
 	renewed  bool
-	alarms   atomic.Pointer[[]string]
+	alarms   atomic.Pointer[[]alarm.Alarm]
 }
 
 type monitored struct {
@@ -60,12 +61,15 @@ func (m *monitored) degraded() string {
 // registered an endpoint at some time has been revoked; spiffeID may be empty.
 func NewLastResortMonitor(p *Plane, revoked func(service, spiffeID string, registered time.Time) bool) *LastResortMonitor {
 	m := &LastResortMonitor{plane: p, revoked: revoked, services: map[string]*monitored{}}
-	m.alarms.Store(new([]string))
+	m.alarms.Store(new([]alarm.Alarm))
 	return m
 }
 
 // Alarms returns the active alarms as of the last pass.
-func (m *LastResortMonitor) Alarms() []string { return *m.alarms.Load() }
+func (m *LastResortMonitor) Alarms() []string { return alarm.Texts(m.TypedAlarms()) }
+
+// TypedAlarms returns Alarms with their facts, for the rest of the host. They are read-only.
+func (m *LastResortMonitor) TypedAlarms() []alarm.Alarm { return *m.alarms.Load() }
 
 // Run returns nil when ctx is done.
 func (m *LastResortMonitor) Run(ctx context.Context) error {
@@ -198,14 +202,15 @@ func (p *Plane) splitServes(tx store.ReadTx, service string, head *statev1.Servi
 
 // review publishes the alarms and prunes silent endpoints.
 func (m *LastResortMonitor) review(ctx context.Context) {
-	var alarms []string
+	var alarms []alarm.Alarm
 	for _, name := range slices.Sorted(maps.Keys(m.services)) {
 		s := m.services[name]
 		switch {
 		case s.degraded() != "":
-			alarms = append(alarms, "service "+name+": "+s.degraded())
+			alarms = append(alarms, alarm.Alarm{Service: name, Text: "service " + name + ": " + s.degraded()})
 		case m.last.Sub(time.UnixMilli(s.state.UsedMs)) < usedAlarm:
-			alarms = append(alarms, "service "+name+": callers have used a last resort within the last "+usedAlarm.String())
+			text := "service " + name + ": callers have used a last resort within the last " + usedAlarm.String()
+			alarms = append(alarms, alarm.Alarm{Service: name, Text: text})
 		case len(s.state.Silent) == 0:
 			delete(m.services, name)
 		}

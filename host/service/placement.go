@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -80,6 +81,12 @@ func listMisplaced(tx store.Tx, service, id string, misplaced bool) error {
 // Misplaced returns the reasons for which up to limit endpoints get no traffic because of their
 // addresses, each with its service.
 func (p *Plane) Misplaced(tx store.ReadTx, limit int) (reasons []string, err error) {
+	alarms, err := p.MisplacedAlarms(tx, limit)
+	return alarm.Texts(alarms), err
+}
+
+// MisplacedAlarms returns Misplaced with its facts, for the rest of the host.
+func (p *Plane) MisplacedAlarms(tx store.ReadTx, limit int) (alarms []alarm.Alarm, err error) {
 	table, err := loadRegions(tx)
 	if err != nil || !table.HasNetworks() {
 		return nil, err
@@ -102,10 +109,10 @@ func (p *Plane) Misplaced(tx store.ReadTx, limit int) (reasons []string, err err
 		}
 		if reason := table.Exclusion(state.Endpoint); reason != "" {
 			service, _, _ := strings.Cut(entry.Member, "/")
-			reasons = append(reasons, "service "+service+": "+reason)
+			alarms = append(alarms, alarm.Alarm{ID: entry.Member, Service: service, Text: "service " + service + ": " + reason})
 		}
 	}
-	return reasons, nil
+	return alarms, nil
 }
 
 // PlaceEndpoints updates the records of every service after a change of the regions. It can be

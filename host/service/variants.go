@@ -162,7 +162,12 @@ func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.Sta
 		if v.Stage == statev1.VariantRecord_STAGE_RETIRING {
 			action = "retirement"
 		}
-		reply.Warnings = append(reply.Warnings, fmt.Sprintf("the %s of %s is waiting: %s", action, v.Variant, v.Blocker))
+		warning := fmt.Sprintf("the %s of %s is waiting: %s", action, v.Variant, v.Blocker)
+		reply.Warnings = append(reply.Warnings, warning)
+		// A release's incident is what delays a retirement, so its summary stands for that too.
+		if summary := reply.Rollout.GetSummary(); v.Stage == statev1.VariantRecord_STAGE_RETIRING && len(summary.GetDetails()) > 0 {
+			summary.Details = append(summary.Details, warning)
+		}
 	}
 	for _, e := range s.stored {
 		if e.starting {

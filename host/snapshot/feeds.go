@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 )
@@ -206,16 +206,19 @@ func (f *Feeds) drop(fd *feed) bool {
 
 // Alarms says which of the names watched here have a snapshot that is not all that it
 // should be, and why, sorted.
-func (f *Feeds) Alarms() (lines []string) {
+func (f *Feeds) Alarms() (lines []string) { return alarm.Texts(f.TypedAlarms()) }
+
+// TypedAlarms returns Alarms with their facts, for the rest of the host.
+func (f *Feeds) TypedAlarms() (alarms []alarm.Alarm) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, fd := range f.feeds {
 		if text := fd.trouble.Load(); text != nil {
-			lines = append(lines, *text)
+			alarms = append(alarms, alarm.Alarm{ID: fd.name, Service: fd.name, Text: *text})
 		}
 	}
-	slices.Sort(lines)
-	return lines
+	alarm.Sort(alarms)
+	return alarms
 }
 
 func (f *Feeds) lookup(name string) (fd *feed, watchers int) {

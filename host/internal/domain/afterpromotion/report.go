@@ -68,6 +68,7 @@ func (w Watch) Concerns(obstacle string) (concerns []*statev1.Concern) {
 			if concern.Obstacle != "" {
 				concern.Warning += "; there is no rollback, because " + concern.Obstacle
 			}
+			concern.GoBack = new(replaced)
 			concern.Warning += fmt.Sprintf("; to go back, run: dona rollout rollback %s --to %s", service, replaced)
 		}
 		if concern.Warning != "" {

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/embedded"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -73,7 +74,7 @@ func TestOutageAlarm(t *testing.T) {
 					b.Observe(c.toB)
 					time.Sleep(c.every)
 				}
-				if got := strings.Join(b.Alarms(), "; "); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+				if got := strings.Join(alarm.Texts(b.Alarms()), "; "); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 					t.Errorf("got the alarms %q, want %q", got, c.want)
 				}
 				time.Sleep(2 * flushInterval)

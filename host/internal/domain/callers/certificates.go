@@ -3,10 +3,10 @@ package callers
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -61,7 +61,7 @@ func validity(expiresUnix int64) string {
 }
 
 // CertificateAlarms lists the certificates that a proxy cannot obtain, renew or save.
-func (t *Tracker) CertificateAlarms() (lines []string) {
+func (t *Tracker) CertificateAlarms() (all []alarm.Alarm) {
 	c := &t.certificates
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,10 +70,10 @@ func (t *Tracker) CertificateAlarms() (lines []string) {
 		if len(alarms) == 0 {
 			delete(c.byService, service)
 		}
-		for _, a := range alarms {
-			lines = append(lines, a.text)
+		for domain, a := range alarms {
+			all = append(all, alarm.Alarm{ID: service + "/" + domain, Service: service, Text: a.text})
 		}
 	}
-	slices.Sort(lines)
-	return lines
+	alarm.Sort(all)
+	return all
 }

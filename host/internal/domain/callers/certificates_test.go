@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -23,14 +24,14 @@ func TestCertificateAlarms(t *testing.T) {
 			"service web: the certificate of a.test is missing: no route",
 			"service web: the certificate of b.test expires at 2000-01-01T01:00:00Z: rejected",
 		}
-		if got := tracker.CertificateAlarms(); !slices.Equal(got, want) {
+		if got := alarm.Texts(tracker.CertificateAlarms()); !slices.Equal(got, want) {
 			t.Errorf("got %q", got)
 		}
 
 		time.Sleep(40 * time.Second)
 		tracker.Observe(Report{Service: "web", Certificates: problems[1:]})
 		time.Sleep(40 * time.Second)
-		if got := tracker.CertificateAlarms(); !slices.Equal(got, want[1:]) {
+		if got := alarm.Texts(tracker.CertificateAlarms()); !slices.Equal(got, want[1:]) {
 			t.Errorf("after one problem has ended: %q", got)
 		}
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -221,12 +222,13 @@ func (t *Tracker) lasting() map[string]*donav1.Outage {
 }
 
 // Alarms lists the services whose callers get no endpoint, or almost only failures.
-func (t *Tracker) Alarms() (lines []string) {
+func (t *Tracker) Alarms() (alarms []alarm.Alarm) {
 	for service, o := range t.lasting() {
-		lines = append(lines, fmt.Sprintf("service %s: %s; see dona status %[1]s", service, symptom(o)))
+		text := fmt.Sprintf("service %s: %s; see dona status %[1]s", service, symptom(o))
+		alarms = append(alarms, alarm.Alarm{ID: service, Service: service, Text: text})
 	}
-	slices.Sort(lines)
-	return lines
+	alarm.Sort(alarms)
+	return alarms
 }
 
 var outageDesc = prometheus.NewDesc("dona_service_outage", "1 while a service's callers get no endpoint, or almost only failures; absent otherwise.", []string{"service"}, nil)

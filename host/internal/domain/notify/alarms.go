@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,8 +13,10 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/replication"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/oldtext"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -29,18 +30,18 @@ const (
 	maxPerSource = 100
 )
 
-var (
-	// alarmSubject finds what an alarm is about, which its text names first.
-	alarmSubject = regexp.MustCompile(`^(?:checks of )?(service|snapshot of|pool|upstream|routing|receiver|host) ([\w.-]+)`)
-	// certificateSubject is all that stays the same in such an alarm. A CA's reason names its tokens.
-	certificateSubject = regexp.MustCompile(`^service \S+: the certificate of \S+`)
-	// quantity matches counts, sizes, times and addresses, which change while an alarm lasts.
-	quantity = regexp.MustCompile(`[ (\[]\d\S*`)
-)
-
+// fingerprint is the key under which an alarm is first stored. Hosts up to 0.8.0 look for it there.
 func fingerprint(source, text string) string {
-	identity := cmp.Or(certificateSubject.FindString(text), quantity.ReplaceAllString(text, ""))
-	return digest(source, alarmSubject.FindString(text), identity)
+	subject, rest := oldtext.AlarmIdentity(text)
+	return digest(source, subject, rest)
+}
+
+// identityOf stays the same while an alarm lasts.
+func identityOf(a alarm.Alarm) string {
+	if a.ID == "" {
+		return fingerprint(a.Source, a.Text)
+	}
+	return digest(a.Source, a.ID)
 }
 
 func digest(parts ...string) string {
@@ -55,7 +56,7 @@ type alarms = map[string]*statev1.AnnouncedAlarm
 type poll struct {
 	alarms    alarms
 	incidents []summary.Incident
-	seen      map[string]bool // the keys of both, and the topics of the incidents
+	seen      map[string]bool // the identities of both, and the topics of the incidents
 }
 
 func (n *Notifier) poll(ctx context.Context, topics *topicClock) (poll, error) {
@@ -65,10 +66,10 @@ func (n *Notifier) poll(ctx context.Context, topics *topicClock) (poll, error) {
 		p.incidents = topics.ripe(n.Releases.Incidents())
 		delete(bySource, IncidentSource)
 	}
-	for source, texts := range bySource {
-		for _, text := range texts[:min(len(texts), maxPerSource)] {
-			key := fingerprint(source, text)
-			p.alarms[key], p.seen[key] = &statev1.AnnouncedAlarm{Source: source, Text: clip(text)}, true
+	for source, active := range bySource {
+		for _, a := range active[:min(len(active), maxPerSource)] {
+			found := &statev1.AnnouncedAlarm{Source: source, Text: clip(a.Text), Identity: identityOf(a), Service: a.Service}
+			p.alarms[fingerprint(source, a.Text)], p.seen[found.Identity] = found, true
 		}
 	}
 	for _, incident := range p.incidents {
@@ -114,23 +115,26 @@ func (n *Notifier) syncAlarms(tx store.Tx, active poll, resolve bool) error {
 	if err := corruption.LoadOrEmpty(tx, alarmsKey, &record); err != nil || len(record.Alarms)+len(active.seen) == 0 {
 		return err
 	}
-	now, perSource := tx.Now().UnixMilli(), map[string]int{}
+	now, perSource, announced := tx.Now().UnixMilli(), map[string]int{}, map[string]bool{}
 	next := &statev1.AnnouncedAlarms{Alarms: alarms{}, Notices: unexpiredNotices(record.Notices, tx.Now())}
 	for _, key := range slices.Sorted(maps.Keys(record.Alarms)) {
 		a := record.Alarms[key]
-		if active.seen[key] {
+		if found := active.alarms[key]; found != nil { // an older host may have stored it
+			a.Identity, a.Service = found.Identity, found.Service
+		}
+		if active.seen[key] || active.seen[a.Identity] {
 			a.SeenMs = now
 		}
 		if !resolve || now-a.SeenMs < resolveAfter.Milliseconds() {
-			next.Alarms[key] = a
+			next.Alarms[key], announced[a.Identity] = a, true
 			perSource[a.Source]++
 		} else if err := n.enqueue(tx, n.resolvedEvent(tx, key, a)); err != nil {
 			return err
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(active.alarms)) {
-		if a := active.alarms[key]; next.Alarms[key] == nil && perSource[a.Source] < maxPerSource {
-			next.Alarms[key] = &statev1.AnnouncedAlarm{Source: a.Source, Text: a.Text, RaisedMs: now, SeenMs: now}
+		if a := active.alarms[key]; !announced[a.Identity] && perSource[a.Source] < maxPerSource {
+			next.Alarms[key] = &statev1.AnnouncedAlarm{Source: a.Source, Text: a.Text, Identity: a.Identity, Service: a.Service, RaisedMs: now, SeenMs: now}
 			perSource[a.Source]++
 			if err := n.enqueue(tx, n.raisedEvent(tx, key, next.Alarms[key], active.incidents)); err != nil {
 				return err
@@ -148,8 +152,8 @@ func (n *Notifier) syncAlarms(tx store.Tx, active poll, resolve bool) error {
 func (n *Notifier) alarmEvent(change, key string, a *statev1.AnnouncedAlarm) *event {
 	id := fmt.Sprintf("a%s-%d", key, a.RaisedMs)
 	e := &event{ID: id + "-" + change, AlarmID: id, Type: "alarm." + change, Source: a.Source, Reason: a.Text, Actor: "host:" + n.o.HostID}
-	if subject := alarmSubject.FindStringSubmatch(a.Text); subject != nil && (subject[1] == "service" || subject[1] == "snapshot of") {
-		e.Service = subject[2]
+	if e.Service = a.Service; a.Identity == "" { // an older host has stored it
+		e.Service = oldtext.AlarmService(a.Text)
 	}
 	e.Summary = fmt.Sprintf("%s: %s alarm %s", cmp.Or(e.Service, "Dodona"), a.Source, change)
 	if a.Headline != "" {

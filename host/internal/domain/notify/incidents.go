@@ -110,6 +110,7 @@ func (n *Notifier) announceIncident(tx store.Tx, record *statev1.AnnouncedAlarms
 	repeated := a.AnnouncedMs != 0
 	a.Text, a.Level, a.AnnouncedMs = clip(incident.Text()), incident.Summary.Level, now.UnixMilli()
 	a.Headline = incident.Headline()
+	a.Identity, a.Service = key, incident.Service
 	record.Alarms[key] = a
 	e := n.alarmEvent("raised", key, a)
 	e.Release = releaseOf(incident.Summary)

@@ -56,8 +56,8 @@ type Options struct {
 	Store      store.Store
 	Cluster    *cluster.Node
 	HostID     string
-	Alarms     *alarm.Set                                         // for failing receivers
-	Active     func(context.Context) (map[string][]string, error) // the alarms to announce, by source
+	Alarms     *alarm.Set                                              // for failing receivers
+	Active     func(context.Context) (map[string][]alarm.Alarm, error) // the alarms to announce, by source
 	Logger     hclog.Logger
 	Registerer prometheus.Registerer
 }

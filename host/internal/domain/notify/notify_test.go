@@ -101,7 +101,7 @@ func (w *world) host(id string, shared bool) (n *Notifier, stop func()) {
 	set := &alarm.Set{}
 	n = New(Options{
 		Config: c, Store: w.store, Cluster: cluster.New(cluster.Options{Store: w.store, Shared: shared, HostID: id}), HostID: id,
-		Alarms: set, Active: func(context.Context) (map[string][]string, error) { return set.BySource(), nil },
+		Alarms: set, Active: func(context.Context) (map[string][]alarm.Alarm, error) { return set.Active(), nil },
 		Logger: hclog.NewNullLogger(), Registerer: prometheus.NewRegistry(),
 	})
 	n.Releases = &w.releases
@@ -183,8 +183,8 @@ func TestAlarmIsAnnouncedOncePerCluster(t *testing.T) {
 	inWorld(t, func(w *world) {
 		a, stopA := w.host("a", true)
 		b, stopB := w.host("b", true)
-		a.o.Alarms.Raise("check", "checks of service web: 3 of 4 started failing")
-		b.o.Alarms.Raise("check", "checks of service web: 4 of 4 started failing")
+		reportAboutWeb(a, "checks of service web: 3 of 4 started failing")
+		reportAboutWeb(b, "checks of service web: 4 of 4 started failing")
 		w.expect(5*time.Second, "web: check alarm raised", "web: check alarm raised")
 		stopA()
 		w.expect(2*time.Minute, "", "")
@@ -192,9 +192,9 @@ func TestAlarmIsAnnouncedOncePerCluster(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		b, _ = w.host("b", true)
 		w.expect(30*time.Second, "", "") // a restarted host needs time to find the cause again
-		b.o.Alarms.Raise("check", "checks of service web: 2 of 3 started failing")
+		reportAboutWeb(b, "checks of service web: 2 of 3 started failing")
 		w.expect(time.Minute, "", "")
-		b.o.Alarms.Clear("check")
+		reportAboutWeb(b)
 		w.expect(90*time.Second, "web: check alarm resolved", "")
 	})
 	if fingerprint("rollout", "service 1a: stuck") == fingerprint("rollout", "service 2b: stuck") {

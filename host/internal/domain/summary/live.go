@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/coverage"
@@ -197,7 +196,9 @@ func (in *Input) held() *finding {
 	return f
 }
 
-func isCurrent(c *donav1.AnalysisResult) bool { return !strings.HasPrefix(c.Detail, "stale: ") }
+func isCurrent(c *donav1.AnalysisResult) bool {
+	return c.Cause != donav1.AnalysisResult_CAUSE_EXPIRED && c.Cause != donav1.AnalysisResult_CAUSE_EARLIER_STEP
+}
 
 // slowStart is how long a version may be unhealthy at its start before that is worth a notice.
 const slowStart = 20 * time.Second
@@ -206,9 +207,9 @@ const slowStart = 20 * time.Second
 func (in *Input) describeStart() (donav1.ReleaseSummary_Level, string) {
 	isLate := in.Now.Sub(units.FromMS(in.Rollout.CreatedMs)) >= slowStart
 	switch {
-	case strings.Contains(in.Status.Reason, "last crash: "):
+	case in.Status.Cause == donav1.RolloutStatus_CAUSE_CRASHED_AT_STARTUP:
 		return notice, in.canary() + " has crashed during its start"
-	case strings.Contains(in.Status.Reason, "not healthy yet: ") && isLate:
+	case in.Status.Cause == donav1.RolloutStatus_CAUSE_STARTING && isLate:
 		return notice, in.canary() + " is running, but is not healthy yet"
 	}
 	return ok, "waiting for " + in.canary() + " to start"

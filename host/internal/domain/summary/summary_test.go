@@ -102,16 +102,18 @@ func TestRollbackNamesEveryKindOfDifference(t *testing.T) {
 func TestStartThatGoesWrongIsNotOK(t *testing.T) {
 	for _, c := range []struct {
 		reason string
+		cause  donav1.RolloutStatus_Cause
 		after  time.Duration
 		want   string
 	}{
-		{"1 not healthy yet: connection refused", time.Second, "LEVEL_OK waiting for v2 to start"},
-		{"1 not healthy yet: status 500", time.Minute, "LEVEL_NOTICE v2 is running, but is not healthy yet"},
-		{"last crash: exit status 3", time.Second, "LEVEL_NOTICE v2 has crashed during its start"},
+		{"1 not healthy yet: connection refused", donav1.RolloutStatus_CAUSE_STARTING, time.Second, "LEVEL_OK waiting for v2 to start"},
+		{"1 not healthy yet: status 500", donav1.RolloutStatus_CAUSE_STARTING, time.Minute, "LEVEL_NOTICE v2 is running, but is not healthy yet"},
+		{"last crash: exit status 3", donav1.RolloutStatus_CAUSE_CRASHED_AT_STARTUP, time.Second, "LEVEL_NOTICE v2 has crashed during its start"},
 	} {
 		in := release(donav1.RolloutStatus_STATE_PENDING, "waiting for canary endpoint; "+c.reason)
 		in.Rollout.StepStartedMs, in.Rollout.CreatedMs = 0, 1000
 		in.Now = time.UnixMilli(1000).Add(c.after)
+		in.Status.Cause = c.cause
 		if s := Of(in); s.Level.String()+" "+s.Headline != c.want {
 			t.Errorf("%s: got %v, want %s", c.reason, s, c.want)
 		}
@@ -120,7 +122,7 @@ func TestStartThatGoesWrongIsNotOK(t *testing.T) {
 
 func TestStaleResultIsNoLackOfEvidence(t *testing.T) {
 	in := release(donav1.RolloutStatus_STATE_HOLDING, "")
-	in.Status.Analysis = []*donav1.AnalysisResult{{Name: comparison.CheckName, Detail: "stale: measured 16s ago, valid for 6s"}}
+	in.Status.Analysis = []*donav1.AnalysisResult{{Name: comparison.CheckName, Cause: donav1.AnalysisResult_CAUSE_EXPIRED}}
 	if s := Of(in); s.Headline != "v2 is on hold until its checks are measured again" || s.NeedsAttention {
 		t.Errorf("got %v", s)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/judge"
 	"github.com/dodona-project/dodona/internal/shape"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -20,6 +21,7 @@ import (
 
 func (s suspicions) add(concerns ...*statev1.Concern) {
 	for _, c := range concerns {
+		c.GoBack = new(c.GetGoBack()) // only an older host leaves it unset
 		s.Concerns = append(s.Concerns, c)
 		s.Warnings = append(s.Warnings, c.Warning)
 	}
@@ -73,6 +75,9 @@ func (s suspicions) concernAbout(service string, r release, f judge.Finding, wal
 	}
 	if !f.Continues(wall) {
 		c.EndedUnix = f.Latest.Unix()
+	}
+	if !shared {
+		c.GoBack = new(r.wayBack())
 	}
 	c.Warning = r.describeWarning(service, f, c)
 	return c
@@ -152,19 +157,19 @@ func (r release) advice(service, difference string) string {
 }
 
 // Warnings returns what looks worse or cannot be compared, for the status of a rollout.
-func (m *Manager) Warnings(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
+func (m *Manager) Warnings(tx store.ReadTx, service string, r *statev1.Rollout) ([]*donav1.Alert, error) {
 	suspected, suspectedErr := m.suspectedIn(tx, service, r)
 	uncompared, err := uncomparedErrors(tx, service, r)
 	return slices.Concat(suspected, uncompared), cmp.Or(suspectedErr, err)
 }
 
 // suspectedIn returns the service's warnings if they are about a rollout's variant.
-func (m *Manager) suspectedIn(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
+func (m *Manager) suspectedIn(tx store.ReadTx, service string, r *statev1.Rollout) ([]*donav1.Alert, error) {
 	if m.Records == nil {
 		return nil, nil
 	}
 	h, err := m.Records.VariantHistory(tx, service)
-	warnings := h.GetSuspicions().GetWarnings()
+	warnings := Suspected(h)
 	stillWatched := r.GetId() == h.GetBake().GetRolloutId() || r.GetId() == h.GetPromotionWatch().GetRolloutId()
 	if err != nil || len(warnings) == 0 || stillWatched {
 		return warnings, err

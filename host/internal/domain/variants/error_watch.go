@@ -10,6 +10,7 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/uncaught"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -37,7 +38,7 @@ func (s suspicions) warnAboutErrors(service string, r release, errors []*statev1
 			r.Variant, uncaught.Describe(e.Error), e.Error.GetCount(), r.Earlier[0])
 		c := &statev1.Concern{
 			Kind: statev1.Concern_KIND_UNCAUGHT_ERROR, Variant: r.Variant, Control: r.Earlier[0], Predecessor: r.predecessor,
-			Subject: uncaught.Describe(e.Error), Difference: uncaught.Difference(e.Error), Failed: e.Error.GetCount(),
+			Subject: uncaught.Describe(e.Error), Difference: uncaught.Difference(e.Error), Failed: e.Error.GetCount(), GoBack: new(r.wayBack()),
 		}
 		c.Warning = warning + r.advice(service, c.Difference)
 		if now.Sub(time.Unix(e.LatestUnix, 0)) > errorQuietTime {
@@ -49,7 +50,7 @@ func (s suspicions) warnAboutErrors(service string, r release, errors []*statev1
 }
 
 // uncomparedErrors returns a warning if the output of only one variant of a live rollout is read.
-func uncomparedErrors(tx store.ReadTx, service string, r *statev1.Rollout) ([]string, error) {
+func uncomparedErrors(tx store.ReadTx, service string, r *statev1.Rollout) ([]*donav1.Alert, error) {
 	if !rollouts.Live(r) || r.GetFirstWeightsVersion() == 0 || !comparison.Selected(r.GetSpec()) {
 		return nil, nil
 	}
@@ -58,5 +59,6 @@ func uncomparedErrors(tx store.ReadTx, service string, r *statev1.Rollout) ([]st
 	if err != nil || len(unread) != 1 {
 		return nil, err
 	}
-	return []string{"uncaught errors are not compared, because " + unread[0] + " was not started with dona run --inspect"}, nil
+	text := "uncaught errors are not compared, because " + unread[0] + " was not started with dona run --inspect"
+	return []*donav1.Alert{{Kind: donav1.Alert_KIND_OTHER, Text: text}}, nil
 }

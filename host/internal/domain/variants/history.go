@@ -177,6 +177,10 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		}
 		if outcome == aborted || outcome == superseded {
 			canary.Stage, canary.Reason = retiring, text.Line(r.GetReason())
+			canary.Cause = donav1.VariantStatus_CAUSE_OTHER
+			if r.GetCause().GetCause() == donav1.RolloutStatus_CAUSE_WITHDRAWN {
+				canary.Cause = donav1.VariantStatus_CAUSE_WITHDRAWN
+			}
 		}
 		// After a deferred rollback, the next rollout keeps whichever of the two it requires.
 		if outcome == promoted || outcome == superseded && r.GetDeferred() != 0 {

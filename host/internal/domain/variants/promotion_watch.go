@@ -163,7 +163,8 @@ func (m *Manager) rollBackForCheck(tx store.Tx, l *lineup, w afterpromotion.Watc
 	if l.Bake != nil {
 		r.phase = inBake
 	}
-	rolledBack, err := m.rollBack(tx, l, r, Breach{Reason: w.RollbackReason(c), Watch: w, Check: c}, durability)
+	breach := Breach{Reason: w.RollbackReason(c), Cause: donav1.RolloutStatus_CAUSE_BREACH_AFTER_PROMOTION, Watch: w, Check: c}
+	rolledBack, err := m.rollBack(tx, l, r, breach, durability)
 	if err != nil || rolledBack == nil {
 		return nil, err
 	}

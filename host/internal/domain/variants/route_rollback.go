@@ -13,6 +13,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/judge"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -23,6 +24,7 @@ import (
 // A Breach is the cause of a rollback after a promotion.
 type Breach struct {
 	Reason string
+	Cause  donav1.RolloutStatus_Cause
 	// For a finding of package judge:
 	Difference, subject string
 	// For a check:
@@ -37,7 +39,11 @@ func (r release) breach(f judge.Finding) Breach {
 	if !f.HasReads() {
 		control = r.writes
 	}
-	return Breach{Reason: text.Line(when[r.phase] + f.Describe(r.Variant, control)), Difference: f.Difference(), subject: f.Subject()}
+	cause := donav1.RolloutStatus_CAUSE_BREACH_AFTER_PROMOTION
+	if r.phase == afterRollback {
+		cause = donav1.RolloutStatus_CAUSE_BREACH
+	}
+	return Breach{Reason: text.Line(when[r.phase] + f.Describe(r.Variant, control)), Cause: cause, Difference: f.Difference(), subject: f.Subject()}
 }
 
 // rollBack takes the traffic from a promoted variant that has proved worse. It returns nil if the

@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/oldtext"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -67,7 +68,7 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 		}
 	}
 	st := &donav1.VariantStatus{
-		Service: service, Variant: variant, Automatic: l.template.GetAuto(),
+		Service: service, Variant: variant, Automatic: l.template.GetAuto(), Cause: donav1.VariantStatus_CAUSE_OTHER,
 		Outcome: cmp.Or(v.GetOutcome(), outcomeOf[r.GetState()]), // an older host records only the rollout
 	}
 	if err == nil && r.GetId() != "" {
@@ -112,6 +113,9 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 			st.Reason = "a deployment is in progress; see dona deploy status " + service
 		}
 	}
+	if st.Outcome == aborted && wasWithdrawn(v, st.Rollout) {
+		st.Cause = donav1.VariantStatus_CAUSE_WITHDRAWN
+	}
 	if v.GetStage() == retiring && v.Blocker != "" {
 		st.Reason += "; not retired yet: " + v.Blocker
 	}
@@ -126,14 +130,31 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 	return st, err
 }
 
+// wasWithdrawn reads the variant's record once its rollout is no longer kept. Both may be nil.
+func wasWithdrawn(v *statev1.VariantRecord, r *donav1.RolloutStatus) bool {
+	switch {
+	case r != nil:
+		return r.Cause == donav1.RolloutStatus_CAUSE_WITHDRAWN
+	case v.GetCause() == donav1.VariantStatus_CAUSE_UNSPECIFIED:
+		return oldtext.IsWithdrawal(v.GetReason())
+	}
+	return v.Cause == donav1.VariantStatus_CAUSE_WITHDRAWN
+}
+
 func (l *lineup) describeWaiting(v *statev1.VariantRecord, st *donav1.VariantStatus) {
 	st.State, st.Reason = donav1.VariantStatus_STATE_HELD, "waiting: "+cmp.Or(v.Blocker, "its rollout has not started yet")
+	st.Cause = donav1.VariantStatus_CAUSE_QUEUED
+	if v.Blocker != "" {
+		st.Cause = donav1.VariantStatus_CAUSE_BLOCKED
+	}
 	switch starting, crash := l.failure(v); {
 	case slices.Contains(l.present, v.Variant):
 	case starting != nil:
+		st.Starting = true
 		st.Reason += fmt.Sprintf("; endpoint %s is not healthy yet: %s", starting.EndpointId, starting.Detail)
 	case crash != nil && len(l.serving) == 0:
 		// A service's first variant has no rollout to fail. It can still serve if it starts later.
 		st.Outcome, st.Reason = rolledBack, "it crashed at startup: "+cmp.Or(crash.Detail, "the cause is unknown")
+		st.Cause = donav1.VariantStatus_CAUSE_CRASHED_AT_STARTUP
 	}
 }

@@ -69,6 +69,9 @@ func (m *Manager) addLaterWarnings(tx store.ReadTx, l *lineup, req *donav1.SyncV
 	latest, err := m.Rollouts.StatusOf(tx, req.Service, l.rollout)
 	if err == nil && latest.GetSummary().GetVariant() == req.Stable.Name {
 		st.Warnings, st.Summary = l.Suspicions.GetWarnings(), latest.Summary
+		st.TypedWarnings, st.TypedAlarms = Suspected(l.VariantHistory), slices.DeleteFunc(latest.TypedAlarms, func(a *donav1.Alert) bool {
+			return a.Kind != donav1.Alert_KIND_SUCCESSOR_FAILING // any other is about the later rollout
+		})
 	}
 	return err
 }

@@ -1,6 +1,10 @@
 package verdict
 
-import "fmt"
+import (
+	"fmt"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+)
 
 // Verdict is what a check concludes about the canary.
 type Verdict uint8
@@ -34,24 +38,33 @@ type Check struct {
 	Value    float64
 	HasValue bool
 	Bound    string
-	Detail   string // one line that explains the verdict
+	Detail   string                      // one line that explains the verdict
+	Cause    donav1.AnalysisResult_Cause // the fact that Detail describes; 0 = CAUSE_OTHER
 	Effects
 }
 
-// Effects tell the state machine how to treat a check that does not pass.
+// Effects tell the state machine how to treat a check.
 type Effects struct {
 	NoData        bool   // the step's timer stops
 	Pending       bool   // it has no result in this step yet
 	Waiting       bool   // it is gathering evidence, which does not hold the rollout
 	NeedsBaseline bool   // the step must be repeated with traffic on stable
 	Shared        bool   // stable has the symptom too
+	NoLimit       bool   // it has no threshold, so a pass shows nothing
 	Difference    string // what looks worse, as dona rollout accept spells it
 }
 
-// with returns the check with another verdict.
+// with returns the check with another verdict, and no particular cause.
 func (c Check) with(verdict Verdict, format string, args ...any) Check {
 	c.Verdict = verdict
 	c.Detail = fmt.Sprintf(format, args...)
+	c.Cause = 0
+	return c
+}
+
+// because returns the check with the cause that its detail describes.
+func (c Check) because(cause donav1.AnalysisResult_Cause) Check {
+	c.Cause = cause
 	return c
 }
 

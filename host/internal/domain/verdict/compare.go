@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // The compare gate's plugin decides whether the canary is worse than stable. These rules cover
@@ -26,7 +27,7 @@ func (in *Input) earlierAttempt(c Check) (Check, bool) {
 	repeated := in.Comparison.Began.Before(in.StepStarted) && !in.StepStarted.After(in.LastTick)
 	c.Pending = true
 	c.NoData = false
-	return c.with(Missing, "not measured yet"), repeated
+	return c.with(Missing, "not measured yet").because(donav1.AnalysisResult_CAUSE_NOT_MEASURED), repeated
 }
 
 func (in *Input) provenDifference(c Check) (Check, bool) {

@@ -138,7 +138,7 @@ func (in *Input) explicitLimits() Check {
 	c := Check{Name: GateName, Provider: Provider, Bound: "no absolute limit", Value: 100 * failed.Value(), HasValue: failed.Total > 0}
 	c = c.with(Pass, "no absolute limit is set; %s requests failed", failed)
 	limited := !p.noErrorLimit || in.sendsNothing()
-	if limited && !p.Limit.CountsOnly {
+	if c.NoLimit = !limited || p.Limit.CountsOnly; !c.NoLimit {
 		c = in.explicitErrorLimit(c, failed)
 	}
 	switch short := p.Limit.Needs(in.Counts.Total + in.Traffic.CanaryOpen.Streams()); {

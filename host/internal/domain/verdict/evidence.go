@@ -94,7 +94,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	case a.Concern >= comparison.Likely:
 		c = c.with(Missing, "a difference is likely, but not proven: %s; %s", c.Detail, in.Plan.acceptAdvice())
 	case in.rehearsalSuffices():
-		c = c.with(Pass, "%s", a.Coverage)
+		c = in.passComparison(c)
 	case lacking > 0 && in.canaryUntried():
 		c = c.waitingFor("the rehearsal passed; waiting for a first visitor on %s", in.Plan.Canary)
 	case lacking > 0 && awaitsVisitors:
@@ -117,7 +117,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	case lacking > 0:
 		c = c.waitingFor("no difference so far: %s must serve %d more requests", in.Plan.Canary, lacking)
 	default:
-		c = c.with(Pass, "%s", a.Coverage)
+		c = in.passComparison(c)
 	}
 	fixes := in.Traffic.StableRecent.Broken() && in.Traffic.CanaryRecent.Serving(latestCalls)
 	if fixes && c.Waiting && a.Concern == comparison.NoConcern {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/rehearsal"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -103,13 +104,13 @@ func (in *Input) trafficReason() (reason string, unverified bool) {
 }
 
 // Warnings describes what weakens a live rollout, or harms its users.
-func (in *Input) Warnings() (warnings []string) {
+func (in *Input) Warnings() (warnings []*donav1.Alert) {
 	warnings = in.overruledWarnings()
 	if r := in.Rehearsal; r.Pages == 0 && r.Detail != "" {
-		warnings = append(warnings, "the rehearsal is no evidence, because "+r.Detail)
+		warnings = append(warnings, alert(donav1.Alert_KIND_REHEARSAL_EMPTY, "the rehearsal is no evidence, because "+r.Detail))
 	}
 	if problem := rehearsal.LoginProblem(in.Rehearsal.Detail); problem != "" {
-		warnings = append(warnings, "the pages behind the login were not rehearsed: "+problem)
+		warnings = append(warnings, alert(donav1.Alert_KIND_LOGIN_NOT_REHEARSED, "the pages behind the login were not rehearsed: "+problem))
 	}
 	if !in.Traffic.PagesWithoutSticky {
 		return warnings
@@ -118,5 +119,10 @@ func (in *Input) Warnings() (warnings []string) {
 	if in.Fleet.Update != nil { // the flag has no effect on a joined listener
 		remedy = "send all requests through dona proxy with --sticky"
 	}
-	return append(warnings, "browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; "+remedy)
+	const problem = "browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; "
+	return append(warnings, alert(donav1.Alert_KIND_NOT_STICKY, problem+remedy))
+}
+
+func alert(kind donav1.Alert_Kind, text string) *donav1.Alert {
+	return &donav1.Alert{Kind: kind, Text: text}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/internal/comparison"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Thresholds that several rules share. A breach needs strong evidence, because the tests are
@@ -61,7 +62,7 @@ func (in *Input) overrules(rule compareRule, decided Check) bool {
 }
 
 // overruledWarnings reports what the host would have acted on with the built-in plugin.
-func (in *Input) overruledWarnings() (warnings []string) {
+func (in *Input) overruledWarnings() (warnings []*donav1.Alert) {
 	if !in.InStep || !in.Comparison.Replaced || !in.Comparison.Usable {
 		return nil
 	}
@@ -72,7 +73,7 @@ func (in *Input) overruledWarnings() (warnings []string) {
 		decided, applies := rule.decide(in, Check{Detail: in.Comparison.Detail})
 		if applies && in.overrules(rule, decided) {
 			finding, _, _ := strings.Cut(decided.Detail, "; waiting ")
-			warnings = append(warnings, finding+"; this is only a warning, because your "+comparison.Provider+" plugin decides")
+			warnings = append(warnings, alert(donav1.Alert_KIND_OTHER, finding+"; this is only a warning, because your "+comparison.Provider+" plugin decides"))
 		}
 	}
 	return warnings
@@ -154,7 +155,16 @@ func (in *Input) compareCheck(c Check) (_ Check, rule string) {
 			return decided, rule.name
 		}
 	}
-	return c.with(Pass, "%s", in.Comparison.Coverage), ""
+	return in.passComparison(c), ""
+}
+
+// passComparison passes the compare gate's check, with what the comparison has covered.
+func (in *Input) passComparison(c Check) Check {
+	c = c.with(Pass, "%s", in.Comparison.Coverage)
+	if in.Comparison.Compared == 0 && !in.Comparison.Replaced {
+		return c.because(donav1.AnalysisResult_CAUSE_NOTHING_COMPARED)
+	}
+	return c
 }
 
 // FleetBreach applies fleetRules. The cause is empty if none calls for a rollback.

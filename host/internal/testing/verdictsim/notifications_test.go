@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -27,7 +28,7 @@ func newNotifier(t *testing.T, st store.Store) *notify.Notifier {
 	must(t, err)
 	return notify.New(notify.Options{
 		Config: config, Store: st, HostID: "simulated", Logger: hclog.NewNullLogger(), Registerer: prometheus.NewRegistry(),
-		Active: func(context.Context) (map[string][]string, error) { return nil, nil },
+		Active: func(context.Context) (map[string][]alarm.Alarm, error) { return nil, nil },
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/state/regions"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 )
 
@@ -19,9 +20,9 @@ const (
 // followRegions checks the endpoints' addresses again when the regions change, and raises an alarm
 // for those that are excluded. What fails is repeated; the store has its own alarm.
 func (o Options) followRegions(ctx context.Context) error {
-	var active atomic.Pointer[[]string]
-	active.Store(new([]string))
-	o.Alarms.Poll("region", func() []string { return *active.Load() })
+	var active atomic.Pointer[[]alarm.Alarm]
+	active.Store(new([]alarm.Alarm))
+	o.Alarms.Poll("region", func() []alarm.Alarm { return *active.Load() })
 	changed := o.Store.Watch(ctx, regions.Key)
 	tick := time.NewTicker(regionsInterval)
 	defer tick.Stop()
@@ -34,12 +35,12 @@ func (o Options) followRegions(ctx context.Context) error {
 		case <-tick.C:
 		}
 		var table *regions.Table
-		var alarms []string
+		var alarms []alarm.Alarm
 		if err := o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 			if table, err = regions.Load(tx); err != nil {
 				return err
 			}
-			alarms, err = o.Plane.Misplaced(tx, maxMisplaced)
+			alarms, err = o.Plane.MisplacedAlarms(tx, maxMisplaced)
 			return err
 		}); err != nil {
 			continue

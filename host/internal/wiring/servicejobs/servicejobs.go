@@ -46,7 +46,7 @@ func Loops(o Options) []loop.Loop {
 func (o Options) watchControllers(ctx context.Context) error {
 	var active atomic.Pointer[[]string]
 	active.Store(new([]string))
-	o.Alarms.Poll("controller", func() []string { return *active.Load() })
+	o.Alarms.PollTexts("controller", func() []string { return *active.Load() })
 	return loop.Every(ctx, 2*time.Second, func() {
 		if alarms, err := o.Plane.SyncAlarms(ctx); err == nil { // the store has its own alarm
 			active.Store(&alarms)
@@ -61,7 +61,7 @@ func (o Options) watchLastResort(ctx context.Context) error {
 		spiffeID = cmp.Or(spiffeID, "spiffe://"+o.TrustDomain+"/svc/"+name)
 		return o.Revocations.RevokedSince(spiffeID, registered)
 	})
-	o.Alarms.Poll("last_resort", monitor.Alarms)
+	o.Alarms.Poll("last_resort", monitor.TypedAlarms)
 	return monitor.Run(ctx)
 }
 
