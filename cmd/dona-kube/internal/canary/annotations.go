@@ -144,8 +144,8 @@ func (w workload) unusedAccept(record string, status *donav1.VariantStatus, inci
 	if err != nil { // warnings reports it
 		return nil
 	}
-	isCovered := func(warning hostWarning) bool {
-		return slices.ContainsFunc(warning.differences, func(name string) bool { return classify.Covers(decision.Accept, name) })
+	isCovered := func(warning *donav1.Alert) bool {
+		return slices.ContainsFunc(differencesOf(warning), func(name string) bool { return classify.Covers(decision.Accept, name) })
 	}
 	for _, i := range incidents {
 		identified, obstacle := w.identifies(version, i.version), w.acceptObstacle(i.version, status.GetRollout())

@@ -19,6 +19,8 @@ import (
 const (
 	reports  = "Dodona reports "
 	released = "Dodona has released "
+	// testRunning shows that a message quotes the host's warning about a test.
+	testRunning = "a test is running"
 
 	updateComplete = "NewReplicaSetAvailable" // the condition's reason
 )
@@ -40,8 +42,8 @@ func (w workload) progressing() appsv1.DeploymentCondition {
 // rest is the rest of the message. If that has a command, the concern has none.
 func (w workload) concern(record string, r *donav1.RolloutStatus, rest string) string {
 	var test, advice string
-	if at := slices.IndexFunc(r.GetWarnings(), func(text string) bool { return strings.HasPrefix(text, testRunning) }); at >= 0 {
-		test = line.Of(r.Warnings[at], maxHeadlineBytes)
+	if at := slices.IndexFunc(r.GetTypedWarnings(), isTest); at >= 0 {
+		test = line.Of(r.TypedWarnings[at].Text, maxHeadlineBytes)
 	}
 	incidents := w.incidents(record, r)
 	if s := w.summaryOfCurrent(r); record == recordHeld && s.GetLevel() >= levelWarning {
@@ -55,7 +57,7 @@ func (w workload) concern(record string, r *donav1.RolloutStatus, rest string) s
 		advice = w.incidentAdvice(i, r)
 	}
 	if i.summary == nil {
-		return sentences(reports+levelNames[levelWarning]+": "+line.Of(i.warnings[0].text, maxHeadlineBytes), test, advice)
+		return sentences(reports+levelNames[levelWarning]+": "+line.Of(withoutCommands(i.warnings[0]), maxHeadlineBytes), test, advice)
 	}
 	lead := reports + levelNames[i.summary.Level] + ": "
 	return sentences(lead+withEvidence(withoutRepeats(i.summary, rest), rest, lead, test, advice), test, advice)

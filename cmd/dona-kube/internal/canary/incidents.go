@@ -18,7 +18,7 @@ import (
 type incident struct {
 	version  replicaSet
 	summary  *donav1.ReleaseSummary // nil if the host sends none, or it is about something else
-	warnings []hostWarning
+	warnings []*donav1.Alert
 	goBack   string   // a variant
 	accept   []string // differences
 }
@@ -37,25 +37,25 @@ func (w workload) incidents(record string, r *donav1.RolloutStatus) (all []incid
 	main := incident{
 		summary: s, goBack: wayBack(r), accept: actionOf(s, donav1.ReleaseSummary_Action_KIND_ACCEPT).GetDifferences(),
 	}
-	for _, text := range r.GetWarnings() {
-		warning, summarized := parseWarning(text), slices.Contains(s.GetDetails(), text)
-		variant := cmp.Or(warning.variant, s.GetVariant(), current.variant())
+	for _, warning := range r.GetTypedWarnings() {
+		summarized := slices.Contains(s.GetDetails(), warning.Text)
+		variant := cmp.Or(warning.Variant, s.GetVariant(), current.variant())
 		version, isActive := active[variant]
 		switch {
-		case !isActive, !summarized && warning.route == "": // rolloutWarnings has the latter
+		case !isActive, !summarized && !isAboutRoute(warning): // rolloutWarnings has the latter
 		case summarized && variant == s.Variant && describesFault(s):
 			main.warnings = append(main.warnings, warning)
-		case summarized && strings.HasPrefix(text, testRunning): // a part of another incident
+		case summarized && isTest(warning): // a part of another incident
 		default:
-			other := incident{version: version, warnings: []hostWarning{warning}, accept: warning.differences}
+			other := incident{version: version, warnings: []*donav1.Alert{warning}, accept: differencesOf(warning)}
 			if variant != s.GetVariant() || s.Level != levelNotice {
-				other.goBack = warning.goBack
+				other.goBack = warning.GoBack
 			}
 			all = append(all, other)
 		}
 	}
 	version, isActive := active[s.GetVariant()]
-	if len(main.warnings) > 0 || isActive && failsAsSuccessor(s) {
+	if len(main.warnings) > 0 || isActive && failsAsSuccessor(r) {
 		main.version = version
 		all = slices.Insert(all, 0, main)
 	}
@@ -64,9 +64,12 @@ func (w workload) incidents(record string, r *donav1.RolloutStatus) (all []incid
 
 // failsAsSuccessor reports the alarm about a promoted version's failures on no particular route. A
 // version that only lacks pods, as during an undo, is no incident.
-func failsAsSuccessor(s *donav1.ReleaseSummary) bool {
-	isAlarm := func(text string) bool { return strings.HasPrefix(text, s.Variant+" is failing requests") }
-	return s.GetLevel() >= levelWarning && slices.ContainsFunc(s.Details, isAlarm)
+func failsAsSuccessor(r *donav1.RolloutStatus) bool {
+	s := r.GetSummary()
+	isAlarm := func(a *donav1.Alert) bool {
+		return a.Kind == donav1.Alert_KIND_SUCCESSOR_FAILING && a.Variant == s.Variant
+	}
+	return s.GetLevel() >= levelWarning && slices.ContainsFunc(r.TypedAlarms, isAlarm)
 }
 
 // describesFault is false for a summary that only asks an operator to continue or cancel the rollout.
@@ -80,22 +83,30 @@ var numbers = regexp.MustCompile(`\d+`)
 // because the evidence may leave some out, and has other labels too.
 func (i incident) subjects() (all []string, areRoutes bool) {
 	for _, warning := range i.warnings {
-		if warning.route != "" {
+		if isAboutRoute(warning) {
 			// The host names a route by its hash until enough users have requested it.
-			all = append(all, fmt.Sprint("route ", classify.RouteHash(warning.route)))
+			all = append(all, fmt.Sprint("route ", classify.RouteHash(warning.Route)))
 		}
 	}
 	switch {
 	case len(all) > 0:
 		return all, true
 	case i.summary == nil:
-		finding, _, _ := strings.Cut(i.warnings[0].text, "; ")
-		return []string{fmt.Sprint(numbers.ReplaceAllString(finding, ""), i.accept)}, false
+		return []string{subjectOf(i.warnings[0])}, false
 	}
 	for _, e := range i.summary.Evidence {
 		all = append(all, e.Label)
 	}
 	return append(all, ""), false // there may be no evidence
+}
+
+// subjectOf tells warnings apart. Those of no particular kind differ only in their texts.
+func subjectOf(warning *donav1.Alert) string {
+	if warning.Kind != donav1.Alert_KIND_OTHER {
+		return fmt.Sprintln(warning.Kind, warning.Check, warning.Difference)
+	}
+	finding, _, _ := strings.Cut(warning.Text, "; ")
+	return numbers.ReplaceAllString(finding, "")
 }
 
 // incidentNotice returns an Event that is posted again only for another subject or level. Instead of
@@ -139,7 +150,7 @@ func (w workload) describeIncident(i incident, r *donav1.RolloutStatus) string {
 	room := budgetBeside(headline, detailsLabel, advice)
 	var details []string
 	for _, warning := range i.warnings {
-		details = append(details, warning.text)
+		details = append(details, withoutCommands(warning))
 	}
 	if len(details) > 0 {
 		const minBytes = 128

@@ -64,7 +64,7 @@ func (w workload) progress(record string, status *donav1.VariantStatus, now time
 		if !a.waiting || lasting || next.Status == corev1.ConditionFalse {
 			notices = append(notices, w.activityNotice(a, status.Rollout))
 		}
-	case strings.Contains(old.Message, notStarted), strings.Contains(old.Message, stalled):
+	case strings.HasPrefix(old.Message, analyzing+name+": "+notStarted), strings.HasPrefix(old.Message, analyzing+name+": "+stalled):
 	// A standby replica has no status either, but the active one would have updated the condition.
 	case old.Status == corev1.ConditionTrue && age > w.deadline()/3+detailInterval:
 		notices = append(notices, activity{headline: "the controller gets no status from Dodona's hosts", waiting: true, problem: true}.notice(name))
@@ -119,7 +119,7 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 	a := activity{waiting: true}
 	switch {
 	case status.State != donav1.VariantStatus_STATE_ROLLING_OUT:
-		if a.headline = notStarted; !strings.Contains(status.Reason, notStarted) {
+		if a.headline = notStarted; status.Cause != donav1.VariantStatus_CAUSE_QUEUED {
 			a.headline = sentences(notStarted, strings.TrimPrefix(status.Reason, "waiting: "))
 		}
 	case r.GetAlarm() != "":

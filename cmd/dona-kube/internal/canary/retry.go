@@ -34,7 +34,8 @@ func (w workload) failedSettings() string {
 // unusedSettings warns if the settings have changed since a rollback, and the host neither rejects
 // them nor retries the version because of their accept list.
 func (w workload) unusedSettings(status *donav1.VariantStatus) []notice {
-	staysFailed := status != nil && !strings.HasPrefix(status.Reason, "waiting: ")
+	waits := status.GetCause() == donav1.VariantStatus_CAUSE_QUEUED || status.GetCause() == donav1.VariantStatus_CAUSE_BLOCKED
+	staysFailed := status != nil && !waits
 	if !staysFailed || status.Rejected["settings"] != "" || w.failedSettings() == w.settingsHash() {
 		return nil
 	}

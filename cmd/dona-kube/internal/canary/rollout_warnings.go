@@ -1,7 +1,6 @@
 package canary
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -13,46 +12,33 @@ import (
 	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
-// noEvidence begins the host's warning about a rehearsal that compared no page.
+// noEvidence begins the Event about a rehearsal that compared no page.
 const noEvidence = "the rehearsal is no evidence, because "
 
-// testRunning begins the host's warning about a test of a suspected route.
-const testRunning = "a test is running"
-
-// A hostWarning is an entry of RolloutStatus.warnings. Its commands require a login, so they are
-// removed from the text.
-type hostWarning struct {
-	text        string
-	route       string // empty unless it looks worse, or its response has changed
-	variant     string // empty if the text does not name it
-	goBack      string // a variant
-	differences []string
-}
-
 var (
-	routeWarning  = regexp.MustCompile(`^([^;]*?) (?:keeps failing on ([^\s;]+)|has changed: )`)
-	testedVariant = regexp.MustCompile(`^` + testRunning + `: .* fails on ([^\s,]+),`)
-	statusHint    = regexp.MustCompile(`; see dona rollout status [^\s;]+`)
-	hostAdvice    = regexp.MustCompile(`; to go back, run: dona rollout rollback \S+ --to ([^\s;]+)` +
-		`(?:; to accept it, run: dona rollout accept \S+ --variant (\S+) --difference '((?:[^']|'\\'')*)')?$`)
+	statusHint = regexp.MustCompile(`; see dona rollout status [^\s;]+`)
+	hostAdvice = regexp.MustCompile(`; to go back, run: dona rollout rollback \S+ --to [^\s;]+` +
+		`(?:; to accept it, run: dona rollout accept \S+ --variant \S+ --difference '(?:[^']|'\\'')*')?$`)
 )
 
-func parseWarning(text string) (w hostWarning) {
-	if m := routeWarning.FindStringSubmatch(text); m != nil {
-		w.route, w.variant = m[1], m[2]
+// withoutCommands shortens the text of a host's warning, because its commands require a login.
+func withoutCommands(warning *donav1.Alert) string {
+	return line.Of(statusHint.ReplaceAllString(hostAdvice.ReplaceAllString(warning.Text, ""), ""), maxTextBytes)
+}
+
+// isAboutRoute reports whether a route looks worse, or its response has changed.
+func isAboutRoute(warning *donav1.Alert) bool {
+	return warning.Kind == donav1.Alert_KIND_ROUTE_FAILING || warning.Kind == donav1.Alert_KIND_RESPONSE_CHANGED
+}
+
+func isTest(warning *donav1.Alert) bool { return warning.Kind == donav1.Alert_KIND_TEST_RUNNING }
+
+// differencesOf returns what an operator can accept to resolve a warning.
+func differencesOf(warning *donav1.Alert) []string {
+	if warning.Difference == "" {
+		return nil
 	}
-	if m := testedVariant.FindStringSubmatch(text); m != nil {
-		w.variant = m[1]
-	}
-	if m := hostAdvice.FindStringSubmatch(text); m != nil {
-		text = strings.TrimSuffix(text, m[0])
-		w.goBack, w.variant = m[1], cmp.Or(m[2], w.variant)
-		if m[3] != "" {
-			w.differences = []string{strings.ReplaceAll(m[3], `'\''`, "'")}
-		}
-	}
-	w.text = line.Of(statusHint.ReplaceAllString(text, ""), maxTextBytes)
-	return w
+	return []string{warning.Difference}
 }
 
 // rolloutWarnings returns an Event for a weak rehearsal, and for each of the host's warnings that
@@ -70,22 +56,21 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 		warn("RehearsalIncomplete", "the rehearsal compared only one page: "+clip(check.Detail)+
 			"; list more as full URLs in the rollout setting rehearse_paths, or follow a website's links with explore: links")
 	}
-	for _, text := range r.GetWarnings() {
-		parsed := parseWarning(text)
-		switch warning := clip(text); {
-		case parsed.route != "", slices.Contains(r.GetSummary().GetDetails(), text):
-		case strings.HasPrefix(warning, testRunning) && parsed.variant != w.replicaSets[0].variant(): // a part of an earlier incident
-		case strings.HasPrefix(warning, noEvidence) && rehearsalOf(r).GetHasValue(): // reported above
-		case strings.HasPrefix(warning, "the pages behind the login "):
-			warn("RehearsalIncomplete", warning)
-		case strings.HasPrefix(warning, "the accept list "):
-			warn("AcceptList", warning)
-		case strings.HasPrefix(warning, "browsers load pages "):
-			problem, _, _ := strings.Cut(warning, "; ")
+	for _, warning := range r.GetTypedWarnings() {
+		switch text := clip(warning.Text); {
+		case isAboutRoute(warning), slices.Contains(r.GetSummary().GetDetails(), warning.Text):
+		case isTest(warning) && warning.Variant != w.replicaSets[0].variant(): // a part of an earlier incident
+		case warning.Kind == donav1.Alert_KIND_REHEARSAL_EMPTY && rehearsalOf(r).GetHasValue(): // reported above
+		case warning.Kind == donav1.Alert_KIND_LOGIN_NOT_REHEARSED:
+			warn("RehearsalIncomplete", text)
+		case warning.Kind == donav1.Alert_KIND_ACCEPT_LIST:
+			warn("AcceptList", text)
+		case warning.Kind == donav1.Alert_KIND_NOT_STICKY:
+			problem, _, _ := strings.Cut(text, "; ")
 			warn("SessionsAtRisk", sentences(problem, w.stickyAdvice()))
 		default:
-			i := incident{version: w.replicaSets[0], warnings: []hostWarning{parsed}, goBack: parsed.goBack, accept: parsed.differences}
-			if version, found := w.replicaSetOf(parsed.variant); found {
+			i := incident{version: w.replicaSets[0], warnings: []*donav1.Alert{warning}, goBack: warning.GoBack, accept: differencesOf(warning)}
+			if version, found := w.replicaSetOf(warning.Variant); found {
 				i.version = version
 			}
 			all = append(all, w.incidentNotice(i, r))

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/oldtext"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -106,8 +107,8 @@ func (a *App) Dial(ctx context.Context, creds credentials.TransportCredentials) 
 	c.resolver.InitialState(resolved(c.addresses))
 	c.GRPC, err = grpc.NewClient(c.resolver.Scheme()+":///hosts",
 		grpc.WithResolvers(c.resolver),
-		grpc.WithChainUnaryInterceptor(c.failOverUnary),
-		grpc.WithChainStreamInterceptor(c.failOverStream),
+		grpc.WithChainUnaryInterceptor(oldtext.Unary, c.failOverUnary),
+		grpc.WithChainStreamInterceptor(oldtext.Stream, c.failOverStream),
 		grpc.WithTransportCredentials(recordingCredentials{creds, c}),
 		perCall,
 		grpc.WithContextDialer(c.dial),

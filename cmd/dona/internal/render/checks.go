@@ -22,27 +22,27 @@ func applicableChecks(st *donav1.RolloutStatus) []*donav1.AnalysisResult {
 			return testedNothing(a) || failedAfterPromotion(st)
 		}
 		inStep := begun(st) && !Ended(st.GetState())
-		return !inStep && !a.GetAfterPromotion() && notMeasured.MatchString(a.GetDetail())
+		return !inStep && !a.GetAfterPromotion() && notMeasured(a)
 	})
 }
 
 // testedNothing reports whether a check passes only because it has no limit or no input.
 func testedNothing(a *donav1.AnalysisResult) bool {
 	if a.GetName() == comparison.CheckName {
-		return strings.HasPrefix(a.GetDetail(), "no requests were compared")
+		return a.GetCause() == donav1.AnalysisResult_CAUSE_NOTHING_COMPARED
 	}
-	return a.GetBound() == "no absolute limit" || strings.HasPrefix(a.GetDetail(), "applies only before the first step")
+	return a.GetCause() == donav1.AnalysisResult_CAUSE_NO_LIMIT || a.GetCause() == donav1.AnalysisResult_CAUSE_NOT_APPLICABLE
 }
 
 // checkResult is the verdict of a check, or RUNNING or WAITING if it is normal to have none yet.
 // A rehearsal that could compare nothing is SKIPPED.
 func checkResult(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
 	switch verdict := Verdict(a.GetVerdict()); {
-	case verdict == "PASS" && a.GetName() == rehearsal.CheckName && strings.HasPrefix(a.GetDetail(), "nothing was compared"):
+	case verdict == "PASS" && a.GetName() == rehearsal.CheckName && a.GetCause() == donav1.AnalysisResult_CAUSE_NOTHING_COMPARED:
 		return "SKIPPED"
 	case verdict != "MISSING":
 		return verdict
-	case a.GetRunningSinceUnix() > 0 && !strings.Contains(a.GetDetail(), lastAttempt):
+	case a.GetCause() == donav1.AnalysisResult_CAUSE_RUNNING:
 		return "RUNNING"
 	case a.GetName() == comparison.CheckName && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING:
 		return "WAITING"
@@ -53,7 +53,7 @@ func checkResult(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
 
 // checkDetail omits the advice after a rollback, and does not call the previous step's result stale.
 func checkDetail(st *donav1.RolloutStatus, a *donav1.AnalysisResult) string {
-	if a.GetDetail() == "stale: measured in another step" {
+	if a.GetCause() == donav1.AnalysisResult_CAUSE_EARLIER_STEP && a.GetDetail() == "stale: measured in another step" {
 		return "not measured in this step yet"
 	}
 	return withoutAcceptAdvice(st, a.GetDetail()) + resultAge(st, a, time.Now())

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/dodona-project/dodona/internal/oldtext"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -35,6 +36,7 @@ func TestStatusAndReportShowApplicableChecks(t *testing.T) {
 		if err := prototext.Unmarshal([]byte(common+c.status), st); err != nil {
 			t.Fatal(err)
 		}
+		oldtext.Complete(st)
 		want, unwanted := regexp.MustCompile(c.want), regexp.MustCompile("built-in gate|"+c.unwanted)
 		for _, lines := range [][]string{Style{}.Block(Rollout{Status: st}), Style{}.RolloutReport(&donav1.RolloutDetail{Status: st, Current: true})} {
 			if text := strings.Join(lines, "\n"); !want.MatchString(text) || unwanted.MatchString(text) {

@@ -2,7 +2,6 @@ package render
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -69,8 +68,19 @@ func checkName(a *donav1.AnalysisResult) string {
 // capacityCheck is the check by which a step waits for enough endpoints.
 const capacityCheck = "capacity"
 
-// notMeasured matches the details that every check has briefly, as at the start of a step.
-var notMeasured = regexp.MustCompile(`^(not measured yet|stale:)`)
+// notMeasured reports a state that every check has briefly, as at the start of a step.
+func notMeasured(a *donav1.AnalysisResult) bool {
+	switch a.GetCause() {
+	case donav1.AnalysisResult_CAUSE_NOT_MEASURED, donav1.AnalysisResult_CAUSE_EARLIER_STEP, donav1.AnalysisResult_CAUSE_EXPIRED:
+		return true
+	}
+	return false
+}
+
+// Deferred reports whether a rollback or an abort waits until the stable variant can serve. st may be nil.
+func Deferred(st *donav1.RolloutStatus) bool {
+	return slices.ContainsFunc(st.GetTypedAlarms(), func(a *donav1.Alert) bool { return a.GetKind() == donav1.Alert_KIND_DEFERRED })
+}
 
 // notableChecks describes the breaches, the running checks and the checks that hold the rollout.
 // Only the first of the latter has its detail, because they usually wait for the same requests.
@@ -86,7 +96,7 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 		case a.GetVerdict() == donav1.Verdict_VERDICT_BREACH:
 			out = append(out, checkName(a)+" BREACH"+detail)
 		case a.GetVerdict() == donav1.Verdict_VERDICT_PASS || Ended(st.GetState()):
-		case gate && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && !notMeasured.MatchString(a.GetDetail()):
+		case gate && st.GetState() == donav1.RolloutStatus_STATE_PROGRESSING && !notMeasured(a):
 			out = append(out, Clean(a.GetDetail()))
 		case st.GetState() == donav1.RolloutStatus_STATE_PENDING && strings.Contains(st.GetReason(), a.GetName()+" ("): // the reason follows
 		case a.GetRunningSinceUnix() > 0:
@@ -99,7 +109,7 @@ func notableChecks(st *donav1.RolloutStatus) (out []string) {
 	if len(waiting) > 1 {
 		waiting[0] += " and " + count(len(waiting)-1, "more check")
 	}
-	if len(waiting) > 0 && !strings.HasPrefix(st.GetReason(), "deferred") { // a deferred rollback does not wait for checks
+	if len(waiting) > 0 && !Deferred(st) { // a deferred rollback does not wait for checks
 		out = append(out, "waiting for "+waiting[0])
 	}
 	return out

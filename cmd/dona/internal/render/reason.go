@@ -9,7 +9,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// The host reports these facts only as text. A reason that matches no pattern is shown in full.
+// These patterns only shorten a reason. One that matches none is shown in full.
 
 const (
 	lastAttempt = "; the last attempt: "
@@ -21,10 +21,9 @@ var (
 	firstRun = regexp.MustCompile(` \((not measured yet|running on host \S+, for at most [\w.]+)\)`)
 	laterRun = regexp.MustCompile(`running on host \S+, for at most [\w.]+` + lastAttempt)
 	// stepClause is the part of a reason that repeats the step and its timer.
-	stepClause     = regexp.MustCompile(`(^|; )step \d+ of \d+[^;]*`)
-	afterPromotion = regexp.MustCompile(`^after (the|its) promotion, `)
-	// startupFault matches a start that is more than slow: the instance has responded or crashed.
-	startupFault = regexp.MustCompile(`status \d+|last crash: `)
+	stepClause = regexp.MustCompile(`(^|; )step \d+ of \d+[^;]*`)
+	// healthResponse matches an endpoint's own report that its health check has got a response.
+	healthResponse = regexp.MustCompile(`status \d+`)
 )
 
 // shortReason is a rollout's reason without the progress of its checks.
@@ -46,7 +45,7 @@ func withoutStep(reason string) string {
 // failedAfterPromotion reports whether the host rolled back a version that had passed its rollout.
 // The checks and traffic of that rollout do not show the fault.
 func failedAfterPromotion(st *donav1.RolloutStatus) bool {
-	return st.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK && afterPromotion.MatchString(st.GetReason())
+	return st.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK && st.GetCause() == donav1.RolloutStatus_CAUSE_BREACH_AFTER_PROMOTION
 }
 
 // withoutAcceptAdvice removes the host's advice from text if AcceptAdvice has the complete form.
@@ -70,7 +69,7 @@ func RejectionCause(v *donav1.VariantStatus) string {
 // StartingLine describes a rollout whose canary does not respond yet. It is empty for any other.
 func StartingLine(st *donav1.RolloutStatus) string {
 	pending := st.GetState() == donav1.RolloutStatus_STATE_PENDING && st.GetAlarm() == ""
-	silent := strings.Contains(st.GetReason(), "not healthy yet: ") && !startupFault.MatchString(st.GetReason())
+	silent := st.GetCause() == donav1.RolloutStatus_CAUSE_STARTING && !healthResponse.MatchString(st.GetReason())
 	if !pending || !silent {
 		return ""
 	}
@@ -79,7 +78,7 @@ func StartingLine(st *donav1.RolloutStatus) string {
 
 // VariantStartingLine is StartingLine for a variant, which may have no rollout yet.
 func VariantStartingLine(v *donav1.VariantStatus) string {
-	queued := strings.HasPrefix(v.GetReason(), notStarted) && !startupFault.MatchString(v.GetReason())
+	queued := v.GetCause() == donav1.VariantStatus_CAUSE_QUEUED && !healthResponse.MatchString(v.GetReason())
 	if queued || v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {
 		return Clean(fmt.Sprintf("%s: waiting for %s to start", v.GetService(), v.GetVariant()))
 	}

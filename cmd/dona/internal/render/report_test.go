@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -70,7 +71,7 @@ func TestLineOfTheCompareGate(t *testing.T) {
 	expect := func(detail string, times int) {
 		t.Helper()
 		check.Detail = detail
-		if line := Line(Rollout{Status: st}); strings.Count(line, detail) != times {
+		if line := Line(Rollout{Status: oldtexttest.Received(st)}); strings.Count(line, detail) != times {
 			t.Errorf("want %q %d times in %q", detail, times, line)
 		}
 	}

@@ -55,20 +55,20 @@ func (h History) Standing(v *donav1.VariantStatus) Standing {
 	return Replaced
 }
 
-// WithdrawalReason starts the reason with which a later command aborts a rollout.
+// WithdrawalReason starts the reason with which a later command aborts a rollout. With hosts up to
+// 0.8.0, it is the only record of a withdrawal, so it must not change.
 const WithdrawalReason = "a later dona ship requested "
 
 // Withdrawn reports whether a version's rollout was aborted only because of a later command, which is
 // no verdict on it.
 func Withdrawn(v *donav1.VariantStatus) bool {
-	isAborted := v.GetOutcome() == donav1.VariantStatus_OUTCOME_ABORTED
-	return isAborted && strings.Contains(v.GetReason()+v.GetRollout().GetReason(), WithdrawalReason)
+	return v.GetCause() == donav1.VariantStatus_CAUSE_WITHDRAWN
 }
 
 // FailedAsFirst reports whether a version crashed while its service had no other. The host does
 // not quarantine it then.
 func FailedAsFirst(v *donav1.VariantStatus) bool {
-	return v.GetState() == donav1.VariantStatus_STATE_HELD && strings.HasPrefix(v.GetReason(), "it crashed at startup")
+	return v.GetCause() == donav1.VariantStatus_CAUSE_CRASHED_AT_STARTUP
 }
 
 // ChooseName checks the name that the user has chosen, or derives one if that is empty. The

@@ -95,7 +95,7 @@ func TestShippingTheSameContentAgain(t *testing.T) {
 		"state: STATE_HELD outcome: OUTCOME_ROLLED_BACK": Replaced, // lifted after a later promotion
 		"state: STATE_RETIRED outcome: OUTCOME_ABORTED":  Rejected,
 
-		"state: STATE_HELD outcome: OUTCOME_ROLLED_BACK reason: 'it crashed at startup'": Pending,
+		"state: STATE_HELD outcome: OUTCOME_ROLLED_BACK cause: CAUSE_CRASHED_AT_STARTUP": Pending,
 	} {
 		s := newSite(t)
 		name := s.install("one", "", nil)

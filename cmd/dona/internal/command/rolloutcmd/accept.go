@@ -98,7 +98,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			next = "cannot read its state: " + err.Error()
 		}
 		line := fmt.Sprintf("%s: accepted %s for %s", request.Service, cmp.Or(strings.Join(accepted, ", "), "the difference"), variant)
-		if len(request.Differences) == 0 && strings.HasPrefix(rollout.GetReason(), rehearsal.CheckName) {
+		if len(request.Differences) == 0 && rollout.GetBreachedCheck() == rehearsal.CheckName {
 			line += ", and any other page on which the rehearsal found that symptom"
 		}
 		return []string{

@@ -1,7 +1,6 @@
 package rolloutcmd
 
 import (
-	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +52,7 @@ var restartPatience = 5 * time.Second
 func watchAfterRestart(c *cliapp.Conn, service, variant string, onStatus func(*donav1.VariantStatus) (bool, error)) error {
 	first, again := true, false
 	err := c.WatchVariant(service, variant, func(v *donav1.VariantStatus) (bool, error) {
-		crashedBefore := first && strings.HasPrefix(v.GetReason(), "it crashed at startup")
+		crashedBefore := first && v.GetCause() == donav1.VariantStatus_CAUSE_CRASHED_AT_STARTUP
 		first = false
 		again = crashedBefore && backoff.Sleep(c.Ctx, restartPatience) == nil
 		if again {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -110,7 +111,7 @@ func (r *release) awaitReturn(ctx context.Context) error {
 	complete, err := awaitHost(ctx, func() (bool, error) {
 		reply, err := r.conn.Status(r.service)
 		rollout = reply.GetRollout()
-		return !isDeferred(rollout), err
+		return !render.Deferred(rollout), err
 	})
 	if err == nil && !complete {
 		return fmt.Errorf("the rollback to %s has not completed: %s", r.name, rollout.GetReason())

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
+	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -69,7 +69,7 @@ func (r *release) stopIfWaiting(ctx context.Context, name string) error {
 }
 
 func awaitsRollout(v *donav1.VariantStatus) bool {
-	return v.GetState() == donav1.VariantStatus_STATE_HELD && strings.HasPrefix(v.GetReason(), "waiting: ")
+	return v.GetCause() == donav1.VariantStatus_CAUSE_QUEUED || v.GetCause() == donav1.VariantStatus_CAUSE_BLOCKED
 }
 
 // abortOthers aborts every rollout that could replace the stable version. The end of one can start
@@ -85,7 +85,7 @@ func (r *release) abortOthers(ctx context.Context) error {
 			return false, err
 		}
 		switch rollout := reply.GetRollout(); {
-		case isDeferred(rollout): // it ends once the stable version is healthy
+		case render.Deferred(rollout): // it ends once the stable version is healthy
 			return true, nil
 		case inProgress(rollout) && rollout.GetCanaryVariant() != r.name:
 			waiting = rollout.GetCanaryVariant()
@@ -100,14 +100,12 @@ func (r *release) abortOthers(ctx context.Context) error {
 	return err
 }
 
-func isDeferred(rollout *donav1.RolloutStatus) bool {
-	return inProgress(rollout) && strings.Contains(rollout.GetAlarm(), " is deferred until ")
-}
-
 func (r *release) abort(canary string) error {
 	r.changed = true
 	r.note("abort the rollout of " + canary + ", which was requested earlier")
-	err := r.control("abort", &donav1.ControlRolloutRequest{Action: donav1.ControlRolloutRequest_ACTION_ABORT, Reason: ship.WithdrawalReason + r.name})
+	err := r.control("abort", &donav1.ControlRolloutRequest{
+		Action: donav1.ControlRolloutRequest_ACTION_ABORT, Reason: ship.WithdrawalReason + r.name, Withdrawal: true,
+	})
 	if isPremature(err) { // it has just ended
 		return nil
 	}

@@ -134,7 +134,7 @@ func (r *release) startCanary(ctx context.Context) error {
 		case <-time.After(pollInterval):
 		}
 		v, err := r.status(r.name)
-		if err != nil || v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT || isStarting(v) {
+		if err != nil || v.GetState() == donav1.VariantStatus_STATE_ROLLING_OUT || v.GetStarting() {
 			return err
 		}
 		if r.hasExpired() {
@@ -142,10 +142,6 @@ func (r *release) startCanary(ctx context.Context) error {
 			return cliapp.WaitExpired(r.service, r.maxWait)
 		}
 	}
-}
-
-func isStarting(v *donav1.VariantStatus) bool {
-	return strings.Contains(v.GetReason(), "is not healthy yet")
 }
 
 // awaitCrashReport fails if the host will give no verdict on a unit that has failed, as when dona
@@ -267,7 +263,7 @@ func (r *release) promoteWhenHealthy(ctx context.Context) error {
 // which systemd would otherwise restart forever.
 func (r *release) afterRejection(ctx context.Context) {
 	v, err := r.status(r.name)
-	neverHealthy := strings.Contains(v.GetReason(), "health check")
+	neverHealthy := v.GetRollout().GetCause() == donav1.RolloutStatus_CAUSE_NEVER_HEALTHY
 	if v.GetRollout().GetCanaryCrashes() > 0 || neverHealthy || ship.FailedAsFirst(v) {
 		r.printLastLines(ctx)
 	}
