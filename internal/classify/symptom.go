@@ -14,7 +14,9 @@ import (
 // Symptom is what was wrong or unusual about a response. The most severe comes first.
 type Symptom uint8
 
-// The symptoms. Stored counters are in this order, up to Slow.
+// The symptoms. Their numbers are a stored format, also those of Slow and None: the logs and tables of
+// package judge and the windows of package calls contain them. No constant can be inserted or
+// appended; see "Add a symptom" in docs/contributing/architecture.md.
 const (
 	Failure Symptom = iota
 	NotFound
