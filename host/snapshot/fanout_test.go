@@ -136,7 +136,7 @@ func (s *stalled) SendMsg(any) error {
 	return s.ctx.Err()
 }
 
-// TestStalledWatcher (N4): one that stops reading is cut after 10 s; another one
+// TestStalledWatcher: one that stops reading is cut after 10 s; another one
 // gets every change at once meanwhile.
 func TestStalledWatcher(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -255,7 +255,7 @@ func TestStoppedReaderIsCut(t *testing.T) {
 	feeds.Close()
 }
 
-// TestHeapOfStoppedReaders (N4): clients that stop reading while versions go by keep
+// TestHeapOfStoppedReaders: clients that stop reading while versions go by keep
 // at most 64 KiB each, and share the snapshots that are on their way. A reader
 // beside them gets every change.
 func TestHeapOfStoppedReaders(t *testing.T) {

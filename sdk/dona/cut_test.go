@@ -37,7 +37,7 @@ func (b *brittle) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// TestResetInASnapshot (N3) breaks the connection after every KiB of a full frame
+// TestResetInASnapshot breaks the connection after every KiB of a full frame
 // and of a delta: the client never decides by half of one, and has the whole after
 // it came back.
 func TestResetInASnapshot(t *testing.T) {
@@ -115,7 +115,7 @@ func TestResetInASnapshot(t *testing.T) {
 	}
 }
 
-// TestAssignmentSurvivesACut (D3): a flag and the weights change while a client is
+// TestAssignmentSurvivesACut: a flag and the weights change while a client is
 // cut off for ten minutes. Every unit that the change does not cover stays where it
 // was, before, while and after.
 func TestAssignmentSurvivesACut(t *testing.T) {

@@ -135,7 +135,7 @@ func large(version uint64, endpoints int) *donav1.ConfigSnapshot {
 	return s
 }
 
-// TestProcessesShareSnapshots (N9): processes that write one folder keep the newest
+// TestProcessesShareSnapshots: processes that write one folder keep the newest
 // version in it, each starts from it while no host is there, and says that it is
 // stale.
 func TestProcessesShareSnapshots(t *testing.T) {

@@ -301,7 +301,7 @@ func (h *halfOpen) Write(p []byte) (int, error) {
 	return h.Conn.Write(p)
 }
 
-// TestHalfOpen (N2) loses one way of the connection to a host, or both: pings find it, and the
+// TestHalfOpen loses one way of the connection to a host, or both: pings find it, and the
 // watch and the registration are at the other host 40 s later, plus the wait.
 func TestHalfOpen(t *testing.T) {
 	for name, lose := range map[string]func(*halfOpen){

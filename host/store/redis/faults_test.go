@@ -232,7 +232,7 @@ func faultHosts(t *testing.T, url string, replicas, n int) (hosts []*redis.Store
 	return hosts
 }
 
-// R1: kill -9 of a server that fsyncs each answer loses nothing acknowledged.
+// kill -9 of a server that fsyncs each answer loses nothing acknowledged.
 func TestKilledServer(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -254,7 +254,7 @@ func TestKilledServer(t *testing.T) {
 	l.end(t, hosts[0], l.start)
 }
 
-// R5: connections are cut in the middle of commits, while the server dies too.
+// Connections are cut in the middle of commits, while the server dies too.
 func TestCutAndKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -285,8 +285,8 @@ func TestCutAndKilled(t *testing.T) {
 	l.end(t, hosts[0], l.start)
 }
 
-// S1: the master dies; a replica takes over, and nothing acknowledged as hard is
-// lost. S8: so again, soon after.
+// The master dies; a replica takes over, and nothing acknowledged as hard is
+// lost. The same holds for a second failover soon after.
 func TestKilledMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -317,7 +317,7 @@ func TestKilledMaster(t *testing.T) {
 	l.end(t, hosts[1], since)
 }
 
-// R1, S1: the master dies and is back before the Sentinels take it for dead. It still is
+// The master dies and is back before the Sentinels take it for dead. It still is
 // the master, and nothing acknowledged as hard is lost.
 func TestRestartedMaster(t *testing.T) {
 	if testing.Short() {
@@ -350,7 +350,7 @@ func (l *load) gapNow() time.Duration {
 	return max(l.gap, time.Since(l.lastSoft))
 }
 
-// S2: the master stops for longer than Sentinel waits, and goes on as if nothing
+// The master stops for longer than Sentinel waits, and goes on as if nothing
 // had been: what it takes then is acknowledged to nobody.
 func TestStoppedMaster(t *testing.T) {
 	if testing.Short() {
@@ -376,7 +376,7 @@ func TestStoppedMaster(t *testing.T) {
 	l.end(t, hosts[1], since)
 }
 
-// S4, S9: hard writes that wait for one of two replicas are called what they are;
+// Hard writes that wait for one of two replicas are called what they are;
 // and when the other one becomes master, what is missing is recognised and nothing
 // older is handed out.
 func TestLaggingReplica(t *testing.T) {
@@ -415,7 +415,7 @@ func TestLaggingReplica(t *testing.T) {
 	})
 }
 
-// S6: with all Sentinels gone the master that is there goes on being used.
+// With all Sentinels gone the master that is there goes on being used.
 func TestNoSentinels(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")

@@ -37,7 +37,7 @@ func networkHosts(t *testing.T, n *redistest.Network, replicas int, names ...str
 	return hosts
 }
 
-// S3, S4: the old master and one host are cut off from the rest, with one replica or
+// The old master and one host are cut off from the rest, with one replica or
 // without. Nothing that was acknowledged as hard on either side is lost, nothing is
 // acknowledged as hard by the side that is cut off, and histories are linearizable
 // over both sides.
@@ -90,7 +90,7 @@ func TestPartition(t *testing.T) {
 	})
 }
 
-// S7: a Sentinel that was left behind names the old master, which is a replica by now.
+// A Sentinel that was left behind names the old master, which is a replica by now.
 // A host that reaches others too believes the newest configuration; one that reaches
 // only that one says what it found there, and neither sends it a write.
 func TestStaleSentinel(t *testing.T) {
@@ -152,7 +152,7 @@ func server(n *redistest.Network, name string) bool {
 	return false
 }
 
-// R4: a line that is slow, or thin. Each call ends within its time, no more of them are
+// A line that is slow, or thin. Each call ends within its time, no more of them are
 // under way than may be, and the store is used again when the line is good.
 func TestSlowLine(t *testing.T) {
 	if testing.Short() {
@@ -222,7 +222,7 @@ func TestSlowLine(t *testing.T) {
 	}
 }
 
-// R4: a server whose answers take 85 ms is far away, but there: connecting, looking
+// A server whose answers take 85 ms is far away, but there: connecting, looking
 // and calling each get by with as few round trips as fit into the time of a call.
 func TestFarServer(t *testing.T) {
 	if testing.Short() {
@@ -272,7 +272,7 @@ func smallDisk(t *testing.T) (dir string, fill, free func()) {
 	return dir, fill, func() { must(t, os.Remove(ballast)) }
 }
 
-// R8: the disk of the log is full. A server that fsyncs each second refuses writes
+// The disk of the log is full. A server that fsyncs each second refuses writes
 // until there is space, and goes on by itself; one that fsyncs each answer ends, and is
 // started again by whoever runs it. Either way no acknowledged hard write is lost,
 // reads of the former go on, and the hosts need no restart.
@@ -449,7 +449,7 @@ func (f *firstByte) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// R9: the TLS proxy in front of the server dies, comes back with a certificate of
+// The TLS proxy in front of the server dies, comes back with a certificate of
 // another authority or for another name, one that has expired, or not speaking TLS at
 // all. Each is refused with its reason, nothing is ever sent in plain text, and with
 // the right one the store goes on by itself.
