@@ -90,7 +90,7 @@ func TestTemplateThatFailsOnTheReleaseStillDelivers(t *testing.T) {
 }
 
 func TestEverySourceOfAlarmsHasATitle(t *testing.T) {
-	raises := regexp.MustCompile(`(?:[aA]larms\.(?:Poll|Raise|RaiseFor)\(|Alarm(?:Key)? += )"([a-z_-]+)[/"]`)
+	raises := regexp.MustCompile(`(?:[aA]larms\.(?:Poll(?:Texts)?|Raise|RaiseFor)\(|Alarm(?:Key)? += )"([a-z_-]+)[/"]`)
 	host, found := os.DirFS("../../.."), 0
 	must(t, fs.WalkDir(host, ".", func(path string, entry fs.DirEntry, err error) error {
 		if entry.Name() == "node_modules" {
