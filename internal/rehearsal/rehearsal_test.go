@@ -269,6 +269,15 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
+func TestEvidenceSeparatesLostContentFromABrokenAsset(t *testing.T) {
+	for want, changes := range map[bool]site{true: {"/": pageWith("Index of /")}, false: {"/style.css": nil}} {
+		reply := (&trial{stable: shop(nil), canary: shop(changes)}).run(t)
+		if !slices.Equal(reply.Differences, []string{"asset:GET /"}) || HasLostContent(reply.Evidence) != want {
+			t.Errorf("got %q with %s, want lost content: %t", reply.Differences, reply.Evidence, want)
+		}
+	}
+}
+
 func TestHealthyChanges(t *testing.T) {
 	cookieCheck := func(w http.ResponseWriter, r *http.Request) {
 		if len(r.Cookies()) == 0 {

@@ -42,7 +42,7 @@ var varying = []struct {
 	{regexp.MustCompile(`(\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d(:[\d.]+)?Z?`), "TIME"},
 	{regexp.MustCompile(`\b(\d+ min )?[\d.]+ (s|min)\b|\b(\d+m)?\d+s\b`), "DURATION"},
 	{regexp.MustCompile(`\b(requests|visitors) \d+ \d+`), "$1 N N"},
-	{regexp.MustCompile(`\b(\d+ of )?\d+ (request|user|visitor)s?\b`), "N ${2}s"},
+	{regexp.MustCompile(`\b(\d+ of )?\d+ (?:sampled )?(request|user|visitor)s?\b`), "N ${2}s"},
 	{regexp.MustCompile(`\b\d+ (recorded )?calls?\b`), "N calls"},
 	{regexp.MustCompile(`\b\d+ left it\b`), "N left it"},
 	{regexp.MustCompile(`\b\d+ [A-Z][a-z]{2} \d{4} TIME`), "TIME"},

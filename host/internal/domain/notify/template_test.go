@@ -75,6 +75,7 @@ func TestGuideExamples(t *testing.T) {
 			for _, link := range []string{"", "https://dodona.example/ui/#/services/web/flags/segment:staff"} {
 				e := sampleEvent(eventType, "")
 				e.Cluster, e.URL, e.Summary, e.Reason = "eu", link, "web: changed", clip(awkwardText+strings.Repeat("@", 4096))
+				e.Title = e.Summary
 				text, gotLink := readers[r.name](t, send(r, e))
 				if !strings.HasPrefix(text, "[eu] ") || !strings.Contains(text, e.Summary) || !strings.Contains(text, asSent) || gotLink != link {
 					t.Errorf("%s got %s as %.200q with the link %q", r.name, eventType, text, gotLink)

@@ -5,8 +5,12 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// minOutageFailures is how many requests of the last minute must have failed in an outage.
-const minOutageFailures = 10
+// In an outage, this many of the last minute's requests have failed, and this share of them. If only
+// writes fail on a site, that is often half of its requests.
+const (
+	minOutageFailures = 10
+	outageRate        = 0.7
+)
 
 // rank adds to a finding how the service's users fare, whichever version is the cause.
 func (in *Input) rank(f *finding) {
@@ -20,7 +24,7 @@ func (in *Input) rank(f *finding) {
 // inOutage reports whether no version works for most requests. The alarm of the callers' tracker requires
 // nine failures in ten, so it comes and goes at about that rate. The level must not.
 func (in *Input) inOutage() bool {
-	mostFail := in.Recent.Bad >= minOutageFailures && 2*in.Recent.Bad > in.Recent.Total
+	mostFail := in.Recent.Bad >= minOutageFailures && in.Recent.Value() >= outageRate
 	widespread := in.allConcerns(func(c *statev1.Concern) bool {
 		return failsUsers(c) && c.Symptom == classify.Failure.String() && (c.Shared || c.Subject == "")
 	})
