@@ -23,11 +23,13 @@ type summarySite struct {
 	front string
 	v1    *process
 	users []*http.Client
+	mail  *mailbox
 }
 
 // newSummarySite starts v1. settings complete the service's rollout section.
 func newSummarySite(t *testing.T, settings string, checks ...string) *summarySite {
 	s := &summarySite{sandbox: newSandbox(t, "script", "stty")}
+	s.mail = s.newMailbox()
 	s.startMTLSHost("web")
 	for _, check := range checks { // it fails while a file of its name exists
 		s.Write(check+".sh", fmt.Sprintf("#!/bin/sh\n[ ! -e '%s' ]\n", s.Path(check)))
@@ -199,7 +201,8 @@ func TestSummaryExplainsAndAcceptsARollback(t *testing.T) {
 	s.expectServing("v2")
 }
 
-func TestSummaryTriesAgainAfterASharedBreach(t *testing.T) {
+// newSiteAfterASharedBreach rolls v2 back for a check that v1 fails too, until the file outage is removed.
+func newSiteAfterASharedBreach(t *testing.T) *summarySite {
 	s := newSummarySite(t, "steps: [100], step: 1s, evidence_wait: 1s, analysis: [{name: outage, provider: exec, interval: 1s, after_promotion: 1h}]", "outage")
 	s.release("v2", nil)
 	systest.Until(s, "the promotion", func() bool {
@@ -207,13 +210,16 @@ func TestSummaryTriesAgainAfterASharedBreach(t *testing.T) {
 		return s.status().GetRollout().GetState() == donav1.RolloutStatus_STATE_PROMOTED
 	})
 	s.Write("outage", "")
-	var command string
 	systest.Until(s, "both versions to fail the check", func() bool {
 		s.submit("/save", len(s.users))
-		command = s.offered("lift")
-		return command != ""
+		return s.offered("lift") != ""
 	})
 	s.expectServing("v1")
-	s.sh("rm outage; %s", command)
+	return s
+}
+
+func TestSummaryTriesAgainAfterASharedBreach(t *testing.T) {
+	s := newSiteAfterASharedBreach(t)
+	s.sh("rm outage; %s", s.offered("lift"))
 	s.expectServing("v2")
 }
