@@ -132,6 +132,9 @@ func (b *Broker) judge(ctx context.Context) error {
 	return errors.Join(damage, b.doubt(ctx, live, now.UnixMilli(), tallies))
 }
 
+// isURLDown recognizes an alarm that is announced again if it replaces another of its group.
+func isURLDown(alarm string) bool { return strings.HasPrefix(alarm, urlDown) }
+
 // tell shows the alarms, and logs those that came and went.
 func (b *Broker) tell(alarms map[group]string) {
 	b.mu.Lock()
@@ -140,7 +143,7 @@ func (b *Broker) tell(alarms map[group]string) {
 	b.mu.Unlock()
 	b.metrics.alarms.Set(float64(len(alarms)))
 	for g, alarm := range alarms {
-		if before[g] == "" || strings.HasPrefix(alarm, urlDown) && !strings.HasPrefix(before[g], urlDown) {
+		if before[g] == "" || isURLDown(alarm) && !isURLDown(before[g]) {
 			b.log.Warn("health check alarm raised", "plane", g.plane, "scope", g.scope, "alarm", alarm)
 		}
 	}

@@ -80,7 +80,7 @@ func (b *Broker) TypedAlarms() (alarms []alarm.Alarm) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for g, problem := range b.alarms {
-		a := alarm.Alarm{ID: g.plane + "/" + g.scope, Text: fmt.Sprintf("checks of %s %s: %s", g.plane, g.scope, problem)}
+		a := alarm.Alarm{ID: fmt.Sprintln(g.plane, g.scope, isURLDown(problem)), Text: fmt.Sprintf("checks of %s %s: %s", g.plane, g.scope, problem)}
 		if g.plane == servicePlane {
 			a.Service = g.scope
 		}
