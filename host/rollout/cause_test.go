@@ -51,7 +51,8 @@ func (r *rig) abortWith(reason string, withdrawal bool) {
 	}
 }
 
-var causeCases = []causeCase{
+// releasedCauses have sentences that 0.8.0 writes too.
+var releasedCauses = []causeCase{
 	{"no result", checkReturns("", rollout.Missing, 14), "OTHER OTHER OTHER"},
 	{"no result before traffic", checkReturns("when:WHEN_BEFORE_TRAFFIC", rollout.Missing, 3), "OTHER OTHER OTHER"},
 	{"pass", checkReturns("", rollout.Pass, 4), "OTHER OTHER OTHER"},
@@ -148,32 +149,48 @@ func decisionsOf(v *donav1.VariantStatus) string {
 	return text
 }
 
-func TestUsersTextDecidesNothing(t *testing.T) {
-	for _, c := range causeCases {
-		var want string
-		withRig(t, c.name, func(r *rig) {
-			c.run(r, "the exporter last wrote 3 h ago")
+const plainText = "the exporter last wrote 3 h ago"
+
+// expectCauses requires the same decisions with a plain text and with the host's own phrases.
+func expectCauses(t *testing.T, c causeCase) {
+	var want string
+	withRig(t, c.name, func(r *rig) {
+		c.run(r, plainText)
+		v := r.canaryStatus()
+		if want = decisionsOf(v); causesOf(v) != c.want {
+			r.t.Errorf("causes %q, want %q: %v", causesOf(v), c.want, v)
+		}
+	})
+	for seed := range oldtexttest.Seeds {
+		withRig(t, fmt.Sprint(c.name, "/", seed), func(r *rig) {
+			c.run(r, oldtexttest.Text(seed))
 			v := r.canaryStatus()
-			if want = decisionsOf(v); causesOf(v) != c.want {
-				r.t.Errorf("causes %q, want %q: %v", causesOf(v), c.want, v)
+			if got := decisionsOf(v); got != want {
+				r.t.Errorf("with %q:\n%swant\n%s", oldtexttest.Text(seed), got, want)
 			}
-			// The sentences are still those of 0.8.0, from which a client derives the same fields.
+			if received := oldtexttest.Received(v); !proto.Equal(received, v) {
+				r.t.Errorf("received %v\nsent     %v", received, v)
+			}
+		})
+	}
+}
+
+func TestUsersTextDecidesNothing(t *testing.T) {
+	for _, c := range releasedCauses {
+		expectCauses(t, c)
+	}
+}
+
+// TestCausesKeepTheirSentences also protects the clients of 0.8.0, which search those sentences.
+func TestCausesKeepTheirSentences(t *testing.T) {
+	for _, c := range releasedCauses {
+		withRig(t, c.name, func(r *rig) {
+			c.run(r, plainText)
+			v := r.canaryStatus()
 			if derived := oldtexttest.Received(oldtexttest.Untyped(v)); !proto.Equal(derived, v) {
 				r.t.Errorf("derived %v\nfrom    %v", derived, v)
 			}
 		})
-		for seed := range oldtexttest.Seeds {
-			withRig(t, fmt.Sprint(c.name, "/", seed), func(r *rig) {
-				c.run(r, oldtexttest.Text(seed))
-				v := r.canaryStatus()
-				if got := decisionsOf(v); got != want {
-					r.t.Errorf("with %q:\n%swant\n%s", oldtexttest.Text(seed), got, want)
-				}
-				if received := oldtexttest.Received(v); !proto.Equal(received, v) {
-					r.t.Errorf("received %v\nsent     %v", received, v)
-				}
-			})
-		}
 	}
 }
 
@@ -184,9 +201,9 @@ func TestCausesInRecordsOfOlderHosts(t *testing.T) {
 			r.t.Errorf("causes %q, want %q", got, want)
 		}
 	}
-	for _, c := range causeCases {
+	for _, c := range releasedCauses {
 		withRig(t, c.name, func(r *rig) {
-			c.run(r, "the exporter last wrote 3 h ago")
+			c.run(r, plainText)
 			r.editRecord(func(record *statev1.Rollout) {
 				untyped := oldtexttest.Untyped(record)
 				proto.Reset(record)

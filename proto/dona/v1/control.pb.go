@@ -840,7 +840,7 @@ const (
 	RolloutStatus_CAUSE_OTHER                  RolloutStatus_Cause = 1
 	RolloutStatus_CAUSE_STARTING               RolloutStatus_Cause = 2  // PENDING: a canary endpoint runs, but has not passed its health check yet
 	RolloutStatus_CAUSE_CRASHED_AT_STARTUP     RolloutStatus_Cause = 3  // PENDING: a canary endpoint has crashed, and may start again
-	RolloutStatus_CAUSE_BREACH                 RolloutStatus_Cause = 4  // of a check, before the promotion
+	RolloutStatus_CAUSE_BREACH                 RolloutStatus_Cause = 4  // a check or a route proved a fault in the canary
 	RolloutStatus_CAUSE_BREACH_AFTER_PROMOTION RolloutStatus_Cause = 5  // a check or a route proved a fault in the promoted variant
 	RolloutStatus_CAUSE_CANARY_FAILED          RolloutStatus_Cause = 6  // its endpoints crashed or disappeared
 	RolloutStatus_CAUSE_DEADLINE               RolloutStatus_Cause = 7  // the progress deadline ended it
