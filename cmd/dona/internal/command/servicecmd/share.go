@@ -25,7 +25,8 @@ func shareSetCommand(a *cliapp.App) *cobra.Command {
 		Example: `  dona share set checkout --consumer shop,edge --region eu-west
   dona share set checkout --consumer '*' --region eu-west`,
 		Long: `This replaces the existing rule. Watch streams of consumers that lose access are closed
-immediately.`,
+immediately. Servers that use the Go SDK's mTLS also reject their calls; --region
+restricts only discovery.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request.Service = args[0]
