@@ -40,7 +40,7 @@ func CallerFromContext(ctx context.Context) string { return mtls.CallerFromConte
 // that loses its access also loses its open connections.
 //
 // While no host is reachable, the last list applies, from memory or the disk cache. A server that
-// has never had one responds 503.
+// has never had one responds 503, and fails its health checks unless it has AllowPlaintext.
 //
 // Serve wraps server.Handler and server.ConnContext, so use each server with one listener only.
 func (c *Client) Serve(server *http.Server, listener net.Listener, config ServerConfig) error {

@@ -10,12 +10,13 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
 func TestMTLSAppliesToTheNamedServices(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		w.serve("pay", &dona.ServerConfig{AllowPlaintext: true})
+		w.serve(dona.ServerConfig{AllowPlaintext: true})
 		w.caller("orders", dona.WithMTLS()).expect("caller=orders ")
 		w.caller("orders", dona.WithMTLS("pay"), dona.WithMTLS("ledger")).expect("caller=orders ")
 		w.caller("orders", dona.WithMTLS("ledger")).expect("caller= ")
@@ -25,7 +26,7 @@ func TestMTLSAppliesToTheNamedServices(t *testing.T) {
 
 func TestClientNeverFallsBackToPlaintext(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		w.serve("pay", nil)
+		w.start("pay", nil)
 		w.caller("orders", dona.WithMTLS()).expect("an endpoint of pay serves only plaintext")
 		if n := w.handled.Load(); n != 0 {
 			w.Errorf("the server got %d requests", n)
@@ -35,9 +36,10 @@ func TestClientNeverFallsBackToPlaintext(t *testing.T) {
 
 func TestAnotherServiceAtTheAddressGetsNoRequest(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		w.register("pay", w.serve("ads", &dona.ServerConfig{AllowPlaintext: true}))
+		w.register("pay", w.start("ads", &dona.ServerConfig{AllowPlaintext: true}))
 		orders := w.caller("orders", dona.WithMTLS())
 		if w.protocol != grpcProtocol { // leave an idle connection that was verified for ads
+			w.must(orders.client.Service("ads").Ready(w.Context()))
 			resp, err := orders.http.Get("http://ads/")
 			w.must(err)
 			w.must(resp.Body.Close())
@@ -68,17 +70,28 @@ func (r *renewable) GetX509SVID() (*x509svid.SVID, error) { return r.current.Loa
 
 func TestAnExpiredCallerDoesNotBlameTheEndpoint(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		w.serve("pay", &dona.ServerConfig{})
+		w.serve(dona.ServerConfig{})
 		source := w.renewable("/svc/orders")
-		orders := w.callerWith(source, dona.WithMTLS())
+		orders := w.callerWith(source, dona.WithMTLS(), dona.WithCaller("orders", ""))
 		source.current.Store(w.ca.Issue("/svc/orders", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }))
 		orders.expect("the SVID of spiffe://example.org/svc/orders expired")
-		w.must(orders.client.Close())
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if len(w.outcomes) > 0 {
-			w.Errorf("the caller has reported %v", w.outcomes)
-		}
+
+		// Reports keep their order, so a failure would arrive no later than this success.
+		source.current.Store(source.SVID)
+		reconnected := w.callerOf(orders.client)
+		reconnected.expect("caller=orders ")
+		donatest.Until(w, "the success is reported", func() bool {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			reported := false
+			for _, outcome := range w.outcomes {
+				if outcome.CallerService == "orders" && !outcome.Success {
+					w.Fatalf("the caller has reported %v", outcome)
+				}
+				reported = reported || outcome.CallerService == "orders"
+			}
+			return reported
+		})
 	})
 }
 
@@ -98,7 +111,7 @@ func TestInvalidSettings(t *testing.T) {
 	_, err = dona.Dial(t.Context(), w.address, dona.WithIdentity(w.ca.Source("/svc/a")), dona.WithMTLS("pay,ledger"))
 	expectError(err, "a service in WithMTLS")
 
-	w.serve("pay", nil)
+	w.start("pay", nil)
 	client := w.dial(w.ca.Source("/svc/orders"), dona.WithMTLS(), dona.WithCaller("orders", ""))
 	web := &http.Client{Transport: client.Transport(dona.TransportConfig{Base: opaqueTransport{http.DefaultTransport}})}
 	_, err = web.Get("http://pay/") //nolint:bodyclose // there is no response

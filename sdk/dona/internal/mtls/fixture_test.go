@@ -177,8 +177,17 @@ func (w *world) describe(ctx context.Context, header []string) string {
 	return fmt.Sprintf("caller=%s unit=%s header=%s", dona.CallerFromContext(ctx), dona.FromContext(ctx).Unit, strings.Join(header, ","))
 }
 
-// serve registers a server of the service. It is an ordinary plaintext server if config is nil.
-func (w *world) serve(service string, config *dona.ServerConfig, opts ...dona.Option) (address string) {
+// serve registers an mTLS server of pay, and waits until it has a list of callers.
+func (w *world) serve(config dona.ServerConfig, opts ...dona.Option) (address string) {
+	address = w.start("pay", &config, opts...)
+	probe := w.caller("probe", dona.WithMTLS())
+	donatest.Until(w, "the server has a list", func() bool { return !strings.Contains(probe.call(), "has not received") })
+	w.handled.Store(0)
+	return address
+}
+
+// start registers a server of the service. It is an ordinary plaintext server if config is nil.
+func (w *world) start(service string, config *dona.ServerConfig, opts ...dona.Option) (address string) {
 	listener := w.listen()
 	client := w.dial(w.ca.Source("/svc/"+service), opts...)
 	if w.protocol == grpcProtocol {
@@ -246,7 +255,11 @@ func (w *world) caller(service string, opts ...dona.Option) *caller {
 }
 
 func (w *world) callerWith(source identity.Source, opts ...dona.Option) *caller {
-	c := &caller{w: w, client: w.dial(source, opts...)}
+	return w.callerOf(w.dial(source, opts...))
+}
+
+func (w *world) callerOf(client *dona.Client) *caller {
+	c := &caller{w: w, client: client}
 	w.must(c.client.Service("pay").Ready(w.Context()))
 	config := dona.TransportConfig{}
 	if w.protocol == http2Protocol {

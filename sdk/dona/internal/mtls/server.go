@@ -54,6 +54,11 @@ type Admission struct {
 
 // Admit authorizes a call. The caller may read the error.
 func (s *Server) Admit(call Call) (Admission, error) {
+	servesNobody := !s.AllowPlaintext && !s.Gate.HasList()
+	if call.IsHealthCheck && servesNobody {
+		// Otherwise it would be registered, and then fail every call. The cause names the hosts, so it is not for anyone.
+		return Admission{}, fmt.Errorf("%s %w", s.Gate.Service, ErrNoList)
+	}
 	var err error
 	if call.Peer == nil {
 		err = s.admitAnonymous(call)

@@ -22,8 +22,8 @@ import (
 func TestServerAdmitsOnlyItsConsumers(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
 		w.share("orders")
-		w.serve("pay", &dona.ServerConfig{})
-		w.caller("orders", dona.WithMTLS()).await("caller=orders ")
+		w.serve(dona.ServerConfig{})
+		w.caller("orders", dona.WithMTLS()).expect("caller=orders ")
 		w.handled.Store(0)
 		w.caller("ads", dona.WithMTLS()).expect(w.forbidden() + "pay is not shared with ads")
 		w.caller("orders").expect(w.forbidden() + "pay requires mTLS")
@@ -38,7 +38,7 @@ func TestServerAdmitsOnlyItsConsumers(t *testing.T) {
 
 func TestUntrustedCertificatesFailTheHandshake(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		address := w.serve("pay", &dona.ServerConfig{AllowPlaintext: true})
+		address := w.serve(dona.ServerConfig{AllowPlaintext: true})
 		expired := func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }
 		for name, source := range map[string]svidtest.Source{
 			"self-signed":          w.ca.Self("/svc/orders"),
@@ -66,7 +66,7 @@ func TestLostAccessEndsOpenStreams(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachProtocol(t, func(w *world) {
-				w.serve("pay", &dona.ServerConfig{})
+				w.serve(dona.ServerConfig{})
 				orders, front := w.caller("orders", dona.WithMTLS()), w.caller("front", dona.WithMTLS())
 				orders.await("caller=orders ")
 				_, waitForOrders, err := orders.open(w.Context(), http.MethodGet, "/test.Service/Stream")
@@ -100,9 +100,7 @@ func TestReinstatedCallerNeedsANewCertificate(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
 		reinstated := time.Now()
 		w.revoke("orders", reinstated.Unix())
-		w.serve("pay", &dona.ServerConfig{})
-		w.caller("front", dona.WithMTLS()).await("caller=front ")
-		w.handled.Store(0)
+		w.serve(dona.ServerConfig{})
 		source := w.renewable("/svc/orders")
 		orders := w.callerWith(source, dona.WithMTLS())
 		if result := orders.call(); w.handled.Load() != 0 {
@@ -115,8 +113,8 @@ func TestReinstatedCallerNeedsANewCertificate(t *testing.T) {
 
 func TestHealthChecksNeedNoIdentity(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		w.publish(nil)
-		w.serve("pay", &dona.ServerConfig{HealthPaths: []string{"/test.Service/Ready"}})
+		w.share("orders")
+		w.serve(dona.ServerConfig{HealthPaths: []string{"/test.Service/Ready"}})
 		probe := w.caller("probe")
 		w.expect(probe.request("", http.MethodGet, "/test.Service/Ready"), "caller= ")
 		w.expect(probe.request("", http.MethodGet, "/test.Service/Readyz"), w.forbidden())
@@ -134,7 +132,7 @@ func TestHealthChecksNeedNoIdentity(t *testing.T) {
 
 func TestSilentConnectionsDelayNoCaller(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		address := w.serve("pay", &dona.ServerConfig{})
+		address := w.serve(dona.ServerConfig{})
 		var silent []net.Conn
 		for _, start := range []string{"", "\x16\x03"} {
 			conn, err := net.Dial("tcp", address)
@@ -155,12 +153,15 @@ func TestSilentConnectionsDelayNoCaller(t *testing.T) {
 func TestServerWithoutAListAdmitsNobody(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
 		w.publish(nil)
-		w.serve("pay", &dona.ServerConfig{})
+		w.start("pay", &dona.ServerConfig{HealthPaths: []string{"/healthz"}})
 		orders := w.caller("orders", dona.WithMTLS())
 		orders.await(w.unavailable() + "pay has not received its list of callers from a host, so it admits none: host " + w.address + ": upgrade the host")
 		if n := w.handled.Load(); n != 0 {
 			w.Errorf("%d calls have reached the handler", n)
 		}
+		w.expect(w.caller("probe").request("", http.MethodGet, "/healthz"), w.unavailable()+"pay has not received")
+		w.start("pay", &dona.ServerConfig{AllowPlaintext: true, HealthPaths: []string{"/test.Service/Ready"}})
+		w.expect(w.caller("probe").request("", http.MethodGet, "/test.Service/Ready"), "caller= ")
 		w.share("orders")
 		orders.await("caller=orders ")
 	})
@@ -170,7 +171,7 @@ func TestLastListAppliesDuringAnOutage(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
 		cache := dona.WithCacheDir(w.TempDir())
 		w.share("orders")
-		w.serve("pay", &dona.ServerConfig{}, cache)
+		w.serve(dona.ServerConfig{}, cache)
 		orders, ads := w.caller("orders", dona.WithMTLS()), w.caller("ads", dona.WithMTLS())
 		orders.await("caller=orders ")
 		w.host.Stop()
@@ -184,11 +185,11 @@ func TestRestartUsesTheCachedList(t *testing.T) {
 		dir := w.TempDir()
 		file := filepath.Join(dir, "callers.pay")
 		w.share("orders")
-		w.serve("pay", &dona.ServerConfig{}, dona.WithCacheDir(dir))
+		w.serve(dona.ServerConfig{}, dona.WithCacheDir(dir))
 		donatest.Until(w, "the list is cached", func() bool { _, err := os.Stat(file); return err == nil })
 
 		w.publish(&donav1.CallerList{Service: "pay", Consumers: []string{"*"}, Stale: true}) // may be older than the file
-		w.serve("pay", &dona.ServerConfig{}, dona.WithCacheDir(dir))
+		w.serve(dona.ServerConfig{}, dona.WithCacheDir(dir))
 		w.caller("orders", dona.WithMTLS()).expect("caller=orders ")
 		w.caller("ads", dona.WithMTLS()).expect("not shared with ads")
 
@@ -196,16 +197,15 @@ func TestRestartUsesTheCachedList(t *testing.T) {
 		content, err := os.ReadFile(file)
 		w.must(err)
 		w.must(os.WriteFile(file, content[:len(content)-1], 0o600))
-		w.serve("pay", &dona.ServerConfig{}, dona.WithCacheDir(dir))
+		w.start("pay", &dona.ServerConfig{}, dona.WithCacheDir(dir))
 		w.caller("orders", dona.WithMTLS()).expect("has not received its list of callers")
 	})
 }
 
 func TestUnitIsTakenOnlyFromTrustedCallers(t *testing.T) {
 	forEachProtocol(t, func(w *world) {
-		w.serve("pay", &dona.ServerConfig{AllowPlaintext: true, UnitFrom: []string{"orders"}})
+		w.serve(dona.ServerConfig{AllowPlaintext: true, UnitFrom: []string{"orders"}})
 		forwarding := []dona.Option{dona.WithMTLS(), dona.WithUnitForwarding()}
-		w.caller("orders", forwarding...).await("caller=orders ")
 		expect := func(c *caller, unit, want string) {
 			w.Helper()
 			if got := c.request(unit, http.MethodPost, "/test.Service/Call"); got != want {
