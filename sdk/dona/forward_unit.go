@@ -1,7 +1,6 @@
 package dona
 
 import (
-	"net/http"
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/unitheader"
@@ -20,7 +19,8 @@ func init() {
 // setUnitHeader replaces or removes the header, because the endpoint trusts this process, and not
 // the client whose headers it may have copied. It writes only a change: an earlier attempt of an
 // ingress may still be reading the same map.
-func (h *hop) setUnitHeader(header http.Header) {
+func (a *attempt) setUnitHeader() {
+	h, header := a.hop, a.out.Header
 	var want []string
 	if h.service.client.opts.forwardsUnit && h.request.Unit != "" {
 		want = []string{unitheader.Encode(h.request.Unit)}
@@ -28,8 +28,8 @@ func (h *hop) setUnitHeader(header http.Header) {
 	switch {
 	case header == nil, slices.Equal(header[unitheader.Name], want):
 	case want == nil:
-		delete(header, unitheader.Name)
+		delete(a.writableHeader(), unitheader.Name)
 	default:
-		header[unitheader.Name] = want
+		a.writableHeader()[unitheader.Name] = want
 	}
 }

@@ -48,6 +48,9 @@ type attempt struct {
 	preselected  bool        // the sampler has decided before the request was sent
 	selected     bool        // its decision
 
+	borrowsHeader bool // out has the application's header map
+	closesToAbort bool // closing the response body interrupts a read, and costs less than a context
+
 	resp   *http.Response
 	body   io.ReadCloser
 	status flight.Status
@@ -56,6 +59,9 @@ type attempt struct {
 var attempts = sync.Pool{New: func() any { return new(attempt) }}
 
 func newAttempt(h *hop, req *http.Request) *attempt {
+	if h.inbound == nil {
+		return &attempt{hop: h, req: req} // it is never recycled
+	}
 	a := attempts.Get().(*attempt)
 	a.hop, a.req = h, req
 	return a
@@ -74,7 +80,8 @@ func (a *attempt) recycle() {
 // may be sent to another endpoint.
 func (a *attempt) send(base http.RoundTripper, body io.ReadCloser) (resp *http.Response, retry bool, err error) {
 	a.purpose = a.hop.purpose
-	out := a.outgoing(body)
+	_, ownTransport := base.(*reusePolicy)
+	out := a.outgoing(body, ownTransport)
 	a.hop.service.renewConnections(base, a.pick.Endpoint.Address)
 	a.hop.service.calls.Begin(&a.call)
 	if resp, err = base.RoundTrip(out); err == nil {
@@ -122,19 +129,26 @@ func (a *attempt) wrongProtocol(err error, unsent bool) bool {
 	return rejected && a.hop.inbound != nil && a.hop.service.calls.Protocols.Unsupported(a.call.Duplex)
 }
 
-// outgoing prepares the tracked call and the request for the endpoint.
-func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
+// outgoing prepares the tracked call and the request for the endpoint. ownTransport means that the
+// application has not supplied the transport.
+func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request {
 	h, req, ctx := a.hop, a.req, a.req.Context()
 	a.call.Endpoint, a.call.Variant, a.call.Timeout = a.pick.Endpoint.ID, a.pick.Endpoint.Variant, h.timeout
 	a.call.Preview = a.purpose == purpose.Preview
 	a.call.NoUploadTimeout = h.noUploadTimeout
 	a.call.Region = a.pick.Endpoint.Region
 	mayLeaveBoundary := a.call.Region != h.service.client.opts.callerRegion
+	uploads := reqkind.HasBody(req) && !inMemory(req)
 	if h.timeout > 0 || h.service.calls.Grace > 0 || mayLeaveBoundary {
 		a.call.Aborter = a
-		if _, ok := ctx.(proxyhooks.CancelNotifier); ok && h.inbound != nil {
+		_, notifies := ctx.(proxyhooks.CancelNotifier)
+		onlyResponseIsAborted := h.timeout == 0 && !uploads
+		switch {
+		case notifies && h.inbound != nil:
 			a.ctx.Context, ctx = ctx, &a.ctx
-		} else {
+		case ownTransport && h.inbound == nil && onlyResponseIsAborted:
+			a.closesToAbort = true
+		default:
 			ctx, a.cancel = context.WithCancelCause(ctx)
 		}
 	}
@@ -154,12 +168,13 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	}
 	a.out = *req.WithContext(ctx)
 	out := &a.out
-	if h.inbound == nil {
-		out.Header = req.Header.Clone() // the application's base transport may add to it
+	a.borrowsHeader = h.inbound == nil
+	if !ownTransport {
+		a.writableHeader() // the application's base transport may add to it
 	}
-	h.setUnitHeader(out.Header)
+	a.setUnitHeader()
 	if isGRPCWeb(kind) && routes.InRollout() {
-		out.Header.Del("Accept-Encoding") // a compressed body would hide the status
+		a.writableHeader().Del("Accept-Encoding") // a compressed body would hide the status
 	}
 	a.prepareInspection()
 	if out.Host == "" {
@@ -168,7 +183,7 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	a.url = *req.URL
 	a.url.Host = a.pick.Endpoint.Address
 	out.URL, out.Body = &a.url, body
-	if reqkind.HasBody(req) && !inMemory(req) {
+	if uploads {
 		a.upload = &upload{body: body, call: &a.call, ctx: ctx}
 		if len(req.TransferEncoding) == 0 { // chunked encoding overrides ContentLength
 			a.upload.length = req.ContentLength
@@ -178,12 +193,21 @@ func (a *attempt) outgoing(body io.ReadCloser) *http.Request {
 	return out
 }
 
+// writableHeader returns the header for the endpoint. It copies the application's own first.
+func (a *attempt) writableHeader() http.Header {
+	if a.borrowsHeader {
+		a.borrowsHeader = false
+		a.out.Header = a.out.Header.Clone()
+	}
+	return a.out.Header
+}
+
 // Abort implements flight.Aborter.
 func (a *attempt) Abort(cause error) {
 	a.cancelContext(cause)
 	// Cancelling interrupts neither an upgraded connection nor a request body read.
 	switch {
-	case a.upgraded.Load():
+	case a.upgraded.Load(), a.closesToAbort:
 		go closeBody(a.body)
 	case a.upload == nil:
 	case a.hop.inbound == nil:

@@ -66,7 +66,7 @@ func (a *attempt) prepareInspection() {
 	}
 	if in.graphQL || in.request.Caller != shape.Browser {
 		in.body = new(inspect.Body)
-		inspect.PreferGzip(a.out.Header)
+		inspect.PreferGzip(a.writableHeader())
 	}
 	a.inspection = new(in)
 }

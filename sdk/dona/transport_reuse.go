@@ -46,6 +46,8 @@ type reusePolicy struct {
 	newPool     func(idleTimeout time.Duration) http.RoundTripper
 	http2       bool // every request may reuse a connection
 
+	yielders sync.Pool // of *yielder
+
 	mu        sync.Mutex
 	endpoints map[string]*endpointPools // by address
 	nextSweep time.Time
@@ -87,10 +89,10 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 	mayBeBlocked := e.waiting.Add(1) <= maxYielding
 	defer e.waiting.Add(-1)
 	if mayBeBlocked && !replayable {
-		defer yield(e.pooled)()
+		defer p.yield(e.pooled).stop()
 	}
 	if mayBeBlocked && passed && (replayable || due != nil) {
-		defer yield(e.brief)()
+		defer p.yield(e.brief).stop()
 	}
 	switch {
 	case replayable:
@@ -112,26 +114,6 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 		}
 	}
 	return resp, err
-}
-
-// yield closes a pool's idle connections, at growing intervals, until stop is called. At a server
-// that takes one connection at a time, they would block a request on any other connection.
-func yield(pool http.RoundTripper) (stop func()) {
-	done := make(chan struct{})
-	timer := time.AfterFunc(yieldDelay, func() {
-		for delay := yieldDelay; ; delay += delay / 4 {
-			closeIdle(pool)
-			select {
-			case <-done:
-				return
-			case <-time.After(delay):
-			}
-		}
-	})
-	return func() {
-		timer.Stop()
-		close(done)
-	}
 }
 
 // state returns an endpoint's pools, its trial if the caller must run it, and whether it has passed one.

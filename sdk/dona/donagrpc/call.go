@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/codes"
@@ -19,10 +20,20 @@ type call struct {
 	pick  dona.Pick
 	route *route
 	ctx   context.Context
+
+	onDone func(balancer.DoneInfo) // the method done, bound once
 }
 
+// calls holds finished attempts.
+var calls sync.Pool
+
 func (r *route) newCall(ctx context.Context, pick *dona.Pick) *call {
-	c := &call{pick: *pick, route: r, ctx: ctx}
+	c, reused := calls.Get().(*call)
+	if !reused {
+		c = &call{}
+		c.onDone = c.done
+	}
+	c.pick, c.route, c.ctx = *pick, r, ctx
 	c.Endpoint, c.Variant = pick.Endpoint.ID, pick.Endpoint.Variant
 	c.Region = pick.Endpoint.Region
 	return c
@@ -59,6 +70,10 @@ func (c *call) done(info balancer.DoneInfo) {
 		c.route.rpcs.update(c.ctx, func(h *history) { h.tried = append(slices.Clip(h.tried), c.Endpoint) })
 	}
 	c.end(how, result)
+	if c.Aborter == nil { // gRPC calls done once, and only a stream still refers to its attempt
+		*c = call{onDone: c.onDone}
+		calls.Put(c)
+	}
 }
 
 func (c *call) classify(info balancer.DoneInfo) (flight.Ending, flight.Status) {

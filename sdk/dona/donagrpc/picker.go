@@ -87,7 +87,7 @@ func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (bal
 	} else if err = p.skipFailed(ctx, req, &pick, h); err == nil {
 		if at := p.connected(ctx, req, &pick); at != nil {
 			unpark(parked)
-			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick).done, Metadata: p.unitMetadata(req.Unit)}, nil
+			return balancer.PickResult{SubConn: at.sub, Done: p.start(info, &pick).onDone, Metadata: p.unitMetadata(req.Unit)}, nil
 		}
 		p.park(ctx, &pick, parked)
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable

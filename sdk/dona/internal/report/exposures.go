@@ -50,8 +50,24 @@ func (g *gather) groupExposures() {
 			item.Count++
 		})
 	}
-	clear(g.exposures)
+	g.forgetUnits()
 	g.exposed = len(g.groups)
+}
+
+func (g *gather) forgetUnits() {
+	g.unused = slices.AppendSeq(g.unused, maps.Values(g.exposures))
+	clear(g.exposures)
+}
+
+func (g *gather) newExposed() *exposed {
+	last := len(g.unused) - 1
+	if last < 0 {
+		return &exposed{}
+	}
+	x := g.unused[last]
+	g.unused = g.unused[:last]
+	x.missed, x.notes = 0, x.notes[:0]
+	return x
 }
 
 // exposureItems returns the groups and, unless g.counted is set, one item per remaining unit.

@@ -35,7 +35,8 @@ type gather struct {
 	failures  map[callKey]*uint32 // and abandoned calls; they share maxCalls with the successes
 	samples   []sampledCall       // so do these
 	exposures map[exposureKey]*exposed
-	exposed   int // exposures: one per flag
+	unused    []*exposed // for new units
+	exposed   int        // exposures: one per flag
 	audits    map[auditKey]*uint32
 	auditFrom int64 // the first second of the current auditPeriod
 	gap       bool  // an audit did not fit
@@ -92,6 +93,16 @@ type auditKey struct {
 func newGather() *gather {
 	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{},
 		groups: map[exposureGroup]*donav1.Exposure{}}
+}
+
+// reset empties a gather whose batch has been made, and keeps its memory.
+func (g *gather) reset() {
+	g.forgetUnits()
+	clear(g.calls)
+	clear(g.failures)
+	clear(g.audits)
+	clear(g.groups)
+	*g = gather{calls: g.calls, failures: g.failures, exposures: g.exposures, unused: g.unused, audits: g.audits, groups: g.groups}
 }
 
 func (g *gather) callItems() int { return len(g.calls) + len(g.failures) + len(g.samples) }
@@ -176,7 +187,7 @@ func (g *gather) expose(e *event, now time.Time) (lost uint64) {
 			}
 			return lost
 		}
-		x = &exposed{}
+		x = g.newExposed()
 		g.exposures[k] = x
 	}
 	at := now.UnixMilli()

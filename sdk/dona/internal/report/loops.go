@@ -133,6 +133,18 @@ func (r *Reporter) send() {
 	}
 }
 
+// busyItems is the size from which a batch's memory is reused. A quiet client keeps none.
+const busyItems = 64
+
+func (r *Reporter) emptyGather() *gather {
+	g := r.spare
+	if g == nil {
+		return newGather()
+	}
+	r.spare = nil
+	return g
+}
+
 // take ends the gathering of a batch; nil when there is nothing to say.
 func (r *Reporter) take() *donav1.StatsBatch {
 	uses, rehearsals := r.takeUses(), r.rehearsals.take()
@@ -148,7 +160,7 @@ func (r *Reporter) take() *donav1.StatsBatch {
 		return nil
 	}
 	delayed := !g.prompt && r.delay.services != nil
-	r.next, r.applied = newGather(), map[string]standing{}
+	r.next, r.applied = r.emptyGather(), map[string]standing{}
 	r.next.counted = r.counted
 	r.mu.Unlock()
 	if g.gap {
@@ -156,7 +168,12 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	}
 	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, Rehearsals: rehearsals, AcceptsDelay: r.cfg.AcceptDelay, Delayed: delayed}
 	g.counted = r.counted
+	busy := g.items() >= busyItems
 	g.fill(b, r.cfg.Caller)
+	if busy {
+		g.reset()
+		r.spare = g
+	}
 	for service, told := range applied {
 		if len(b.Applied)+len(told) > maxApplied {
 			r.mu.Lock()
