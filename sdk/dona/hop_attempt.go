@@ -42,6 +42,7 @@ type attempt struct {
 	refused      bool        // the endpoint refused the connection
 	reached      bool        // the endpoint accepted the request, but sent no valid response
 	method       string      // the path of a gRPC or gRPC-Web request
+	grpcRequest  bool        // the request is gRPC or gRPC-Web
 	grpc         bool        // the response is gRPC or gRPC-Web
 	web          *webFrames  // nil unless the response is gRPC-Web
 	inspection   *inspection // nil unless the response is inspected
@@ -153,7 +154,7 @@ func (a *attempt) outgoing(body io.ReadCloser, ownTransport bool) *http.Request 
 		}
 	}
 	routes, kind := &h.service.calls.Routes, contentType(req.Header)
-	if isGRPC(kind) || isGRPCWeb(kind) {
+	if a.grpcRequest = isGRPC(kind) || isGRPCWeb(kind); a.grpcRequest {
 		a.method, a.grpcDeadline = req.URL.Path, grpcDeadline(req.Header)
 		a.call.Duplex, a.call.Route = isGRPC(kind), routes.GRPC(a.method)
 	} else {

@@ -37,7 +37,8 @@ func (a *attempt) wrap(resp *http.Response) {
 	if a.inspection != nil && a.inspection.body != nil {
 		a.inspection.body.Begin(resp)
 	}
-	if a.grpc = hasGRPCStatus(resp); a.grpc {
+	mayBeGRPC := a.grpcRequest || isGRPC(kind) || isGRPCWeb(kind) // saves two header lookups
+	if a.grpc = mayBeGRPC && hasGRPCStatus(resp); a.grpc {
 		a.status = flight.GRPCStatus(codes.OK)
 		switch {
 		case resp.Header.Get("Grpc-Status") != "", a.body == http.NoBody:

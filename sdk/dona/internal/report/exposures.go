@@ -26,7 +26,8 @@ func (k exposureGroup) item(unixMs int64) *donav1.Exposure {
 }
 
 // each calls visit for every flag that a unit was exposed to.
-func (x *exposed) each(p *decide.Program, visit func(group exposureGroup, unixMs int64)) {
+func (x *exposed) each(visit func(group exposureGroup, unixMs int64)) {
+	p := x.program
 	for i := range x.notes {
 		n := &x.notes[i]
 		for left := n.missed; left != 0; left &= left - 1 {
@@ -40,8 +41,8 @@ func (x *exposed) each(p *decide.Program, visit func(group exposureGroup, unixMs
 
 // groupExposures replaces the exposures of individual units with counts.
 func (g *gather) groupExposures() {
-	for k, x := range g.exposures {
-		x.each(k.program, func(group exposureGroup, unixMs int64) {
+	for i := range g.exposures.units {
+		g.exposures.units[i].each(func(group exposureGroup, unixMs int64) {
 			item := g.groups[group]
 			if item == nil {
 				item = group.item(unixMs)
@@ -50,24 +51,8 @@ func (g *gather) groupExposures() {
 			item.Count++
 		})
 	}
-	g.forgetUnits()
+	g.exposures.clear()
 	g.exposed = len(g.groups)
-}
-
-func (g *gather) forgetUnits() {
-	g.unused = slices.AppendSeq(g.unused, maps.Values(g.exposures))
-	clear(g.exposures)
-}
-
-func (g *gather) newExposed() *exposed {
-	last := len(g.unused) - 1
-	if last < 0 {
-		return &exposed{}
-	}
-	x := g.unused[last]
-	g.unused = g.unused[:last]
-	x.missed, x.notes = 0, x.notes[:0]
-	return x
 }
 
 // exposureItems returns the groups and, unless g.counted is set, one item per remaining unit.
@@ -75,9 +60,10 @@ func (g *gather) exposureItems() (items []*donav1.Exposure) {
 	if g.counted {
 		g.groupExposures()
 	}
-	for k, x := range g.exposures {
-		digest := k.unit.digest()
-		x.each(k.program, func(group exposureGroup, unixMs int64) {
+	for i := range g.exposures.units {
+		x := &g.exposures.units[i]
+		digest := x.unit.digest()
+		x.each(func(group exposureGroup, unixMs int64) {
 			item := group.item(unixMs)
 			item.UnitDigest = digest[:]
 			items = append(items, item)

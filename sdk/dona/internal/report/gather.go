@@ -34,9 +34,8 @@ type gather struct {
 	calls     map[callKey]*uint32 // successes
 	failures  map[callKey]*uint32 // and abandoned calls; they share maxCalls with the successes
 	samples   []sampledCall       // so do these
-	exposures map[exposureKey]*exposed
-	unused    []*exposed // for new units
-	exposed   int        // exposures: one per flag
+	exposures unitTable
+	exposed   int // exposures: one per flag
 	audits    map[auditKey]*uint32
 	auditFrom int64 // the first second of the current auditPeriod
 	gap       bool  // an audit did not fit
@@ -68,6 +67,7 @@ type exposureKey struct {
 
 // exposed is what a unit was exposed to.
 type exposed struct {
+	exposureKey
 	missed uint64 // flags that did not take it, noted so far
 	notes  []exposure
 }
@@ -91,18 +91,18 @@ type auditKey struct {
 }
 
 func newGather() *gather {
-	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, exposures: map[exposureKey]*exposed{}, audits: map[auditKey]*uint32{},
+	return &gather{calls: map[callKey]*uint32{}, failures: map[callKey]*uint32{}, audits: map[auditKey]*uint32{},
 		groups: map[exposureGroup]*donav1.Exposure{}}
 }
 
 // reset empties a gather whose batch has been made, and keeps its memory.
 func (g *gather) reset() {
-	g.forgetUnits()
+	g.exposures.clear()
 	clear(g.calls)
 	clear(g.failures)
 	clear(g.audits)
 	clear(g.groups)
-	*g = gather{calls: g.calls, failures: g.failures, exposures: g.exposures, unused: g.unused, audits: g.audits, groups: g.groups}
+	*g = gather{calls: g.calls, failures: g.failures, exposures: g.exposures, audits: g.audits, groups: g.groups}
 }
 
 func (g *gather) callItems() int { return len(g.calls) + len(g.failures) + len(g.samples) }
@@ -174,11 +174,12 @@ func (g *gather) expose(e *event, now time.Time) (lost uint64) {
 	if e.missed == 0 && e.flag < 0 {
 		return 0
 	}
-	if g.counted && len(g.exposures) > 0 && g.exposed+bits.OnesCount64(e.missed) >= maxExposures {
+	if g.counted && len(g.exposures.units) > 0 && g.exposed+bits.OnesCount64(e.missed) >= maxExposures {
 		g.groupExposures() // makes room while no host responds
 	}
 	k := exposureKey{e.program, e.who()}
-	x := g.exposures[k]
+	hash := k.hash()
+	x := g.exposures.find(&k, hash)
 	if x == nil {
 		if g.exposed >= maxExposures {
 			lost = uint64(bits.OnesCount64(e.missed))
@@ -187,8 +188,7 @@ func (g *gather) expose(e *event, now time.Time) (lost uint64) {
 			}
 			return lost
 		}
-		x = g.newExposed()
-		g.exposures[k] = x
+		x = g.exposures.add(&k, hash)
 	}
 	at := now.UnixMilli()
 	fresh := e.missed &^ x.missed

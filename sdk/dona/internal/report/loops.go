@@ -133,7 +133,7 @@ func (r *Reporter) send() {
 	}
 }
 
-// busyItems is the size from which a batch's memory is reused. A quiet client keeps none.
+// busyItems is the size from which a batch's memory is reused. Smaller batches release it.
 const busyItems = 64
 
 func (r *Reporter) emptyGather() *gather {
