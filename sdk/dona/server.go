@@ -2,11 +2,15 @@ package dona
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"slices"
+
+	"golang.org/x/net/http/httpguts"
+	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/dodona-project/dodona/internal/unitheader"
 	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
@@ -19,8 +23,8 @@ type ServerConfig struct {
 	// Set it until all callers use [WithMTLS].
 	AllowPlaintext bool
 	// HealthPaths are served to anyone, because health checks have no identity. Each is an exact
-	// path for GET and HEAD requests, or the full name of a gRPC method. A gRPC server always
-	// serves /grpc.health.v1.Health/Check.
+	// path for GET and HEAD requests, or the full name of a method for donagrpc.NewServer. That
+	// always serves /grpc.health.v1.Health/Check; list it if your HTTP handler serves it.
 	HealthPaths []string
 	// UnitFrom lists the services whose forwarded unit is trusted; "*" stands for every caller
 	// that is admitted over mTLS. The request's context then carries that unit, as after
@@ -43,8 +47,12 @@ func CallerFromContext(ctx context.Context) string { return mtls.CallerFromConte
 // has never had one responds 503, and fails its health checks unless it has AllowPlaintext.
 //
 // Serve wraps server.Handler and server.ConnContext, so use each server with one listener only.
+// server.TLSConfig must have no certificate. By default, HTTP/2 is also accepted in plaintext.
 func (c *Client) Serve(server *http.Server, listener net.Listener, config ServerConfig) error {
 	secured, err := c.newServer(mtls.ServerConfig(config))
+	if hasOwnCertificate(server.TLSConfig) {
+		err = errors.New("serve mTLS: the SVID would replace the certificate in server.TLSConfig; serve that certificate with another http.Server on its own port")
+	}
 	if err != nil {
 		_ = listener.Close() // as server.Serve does
 		return err
@@ -54,8 +62,22 @@ func (c *Client) Serve(server *http.Server, listener net.Listener, config Server
 		handler.next = http.DefaultServeMux
 	}
 	server.Handler = handler
-	server.ConnContext = withConnPeer(server.ConnContext)
+	server.ConnContext = withOrigin(server.ConnContext)
+	if server.Protocols == nil && server.TLSNextProto == nil {
+		// Otherwise the requests on a connection that package h2c takes over would not pass the handler above.
+		server.Protocols = &http.Protocols{}
+		server.Protocols.SetHTTP1(true)
+		server.Protocols.SetHTTP2(true)
+		server.Protocols.SetUnencryptedHTTP2(true)
+	}
 	return server.Serve(secured.Gate.Listener(listener, func() []string { return protocolsOf(server) }))
+}
+
+func hasOwnCertificate(config *tls.Config) bool {
+	if config == nil {
+		return false
+	}
+	return len(config.Certificates) > 0 || config.GetCertificate != nil || config.GetConfigForClient != nil
 }
 
 func (c *Client) newServer(config mtls.ServerConfig) (*mtls.Server, error) {
@@ -77,18 +99,13 @@ func protocolsOf(server *http.Server) []string {
 	return []string{"http/1.1"}
 }
 
-type connPeerKey struct{}
-
-type connPeer struct {
-	peer    *mtls.Peer
-	address net.Addr
-}
+type originKey struct{}
 
 type connContextFunc = func(context.Context, net.Conn) context.Context
 
-func withConnPeer(next connContextFunc) connContextFunc {
+func withOrigin(next connContextFunc) connContextFunc {
 	return func(ctx context.Context, conn net.Conn) context.Context {
-		ctx = context.WithValue(ctx, connPeerKey{}, connPeer{mtls.PeerOfConn(conn), conn.RemoteAddr()})
+		ctx = context.WithValue(ctx, originKey{}, mtls.OriginOf(conn))
 		if next == nil {
 			return ctx
 		}
@@ -104,10 +121,11 @@ type authorizingHandler struct {
 
 func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
-	conn, _ := ctx.Value(connPeerKey{}).(connPeer)
-	admission, err := h.server.Admit(mtls.Call{
-		Peer: conn.peer, Address: conn.address, IsHealthCheck: h.isHealthCheck(r), UnitHeader: r.Header[unitheader.Name],
-	})
+	if httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "h2c") {
+		delete(r.Header, "Upgrade") // the client continues with HTTP/1.1, where each request is authorized
+	}
+	origin, _ := ctx.Value(originKey{}).(mtls.Origin)
+	admission, err := h.server.Admit(mtls.Call{Origin: origin, IsHealthCheck: h.isHealthCheck(r), UnitHeader: r.Header[unitheader.Name]})
 	if errors.Is(err, mtls.ErrNoList) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -122,6 +140,7 @@ func (h *authorizingHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // isHealthCheck excludes upgrades, after which a connection could carry any request.
 func (h *authorizingHandler) isHealthCheck(r *http.Request) bool {
-	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-	return isRead && len(r.Header["Upgrade"]) == 0 && slices.Contains(h.server.HealthPaths, r.URL.EscapedPath())
+	path := r.URL.EscapedPath()
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead || path == grpc_health_v1.Health_Check_FullMethodName
+	return isRead && len(r.Header["Upgrade"]) == 0 && slices.Contains(h.server.HealthPaths, path)
 }

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -47,8 +46,11 @@ func admit(ctx context.Context, server *mtls.Server, info *tap.Info) (context.Co
 	}
 	if remote, ok := peer.FromContext(ctx); ok {
 		call.Address = remote.Addr
-		if secure, ok := remote.AuthInfo.(credentials.TLSInfo); ok {
-			call.Peer = mtls.PeerOf(&secure.State)
+		switch info := remote.AuthInfo.(type) {
+		case credentials.TLSInfo:
+			call.Peer = mtls.PeerOf(&info.State)
+		case anonymousInfo:
+			call.Conn = info.conn
 		}
 	}
 	admission, err := server.Admit(call)
@@ -82,12 +84,25 @@ func (c serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.
 		return nil, nil, err
 	}
 	if !isTLS {
-		return insecure.NewCredentials().ServerHandshake(conn)
+		return conn, anonymousInfo{conn}, nil
 	}
 	secure, info, err := c.TransportCredentials.ServerHandshake(conn)
 	handshake, _ := info.(credentials.TLSInfo)
 	conn.Handshaken(&handshake.State, err)
+	if err == nil && len(handshake.State.PeerCertificates) == 0 {
+		info = anonymousInfo{conn}
+	}
 	return secure, info, err
 }
 
 func (c serverCredentials) Clone() credentials.TransportCredentials { return c }
+
+// anonymousInfo is the AuthInfo of a connection without a client certificate.
+type anonymousInfo struct{ conn *mtls.Conn }
+
+func (anonymousInfo) AuthType() string { return "insecure" }
+
+// GetCommonAuthInfo keeps credentials.CheckSecurityLevel from assuming that the connection is secure.
+func (anonymousInfo) GetCommonAuthInfo() credentials.CommonAuthInfo {
+	return credentials.CommonAuthInfo{SecurityLevel: credentials.NoSecurity}
+}

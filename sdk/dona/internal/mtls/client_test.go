@@ -1,6 +1,7 @@
 package mtls_test
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"net/http"
 	"sync/atomic"
@@ -124,6 +125,8 @@ func TestInvalidSettings(t *testing.T) {
 	}
 	expectError(serve(client, dona.ServerConfig{HealthPaths: []string{"healthz"}}), "such as /healthz")
 	expectError(serve(client, dona.ServerConfig{UnitFrom: []string{""}}), "a service in ServerConfig.UnitFrom")
+	ownCertificate := &http.Server{TLSConfig: &tls.Config{Certificates: make([]tls.Certificate, 1)}}
+	expectError(client.Serve(ownCertificate, w.listen(), dona.ServerConfig{}), "would replace the certificate")
 	expectError(serve(w.dial(w.ca.Source("/admin/ann")), dona.ServerConfig{}), "must have the path /svc/<service>")
 	anonymous, err := dona.Dial(t.Context(), w.address)
 	w.must(err)

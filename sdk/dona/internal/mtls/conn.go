@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,6 +21,11 @@ type Conn struct {
 	gate   *Gate
 	peeked []byte
 	peer   *Peer // set before any call is served; nil without a client certificate
+
+	anonymous atomic.Bool // a call without a certificate has been admitted
+	mu        sync.Mutex
+	closed    bool
+	reminder  *time.Timer
 }
 
 // Accept waits for a connection's first byte, and reports whether it starts a TLS handshake. A
@@ -60,6 +67,23 @@ func handshakeCause(err error) string {
 	return err.Error()
 }
 
+// noteAnonymous logs a caller that has not moved to mTLS, and repeats that until the connection
+// closes: a single stream may be all that it uses.
+func (c *Conn) noteAnonymous() {
+	if c.anonymous.CompareAndSwap(false, true) {
+		c.remind()
+	}
+}
+
+func (c *Conn) remind() {
+	c.gate.warnings.warn("a caller is connected without mTLS", "address", hostOf(c.RemoteAddr()))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closed {
+		c.reminder = time.AfterFunc(warningInterval, c.remind)
+	}
+}
+
 func (c *Conn) Read(p []byte) (int, error) {
 	if len(c.peeked) == 0 {
 		return c.Conn.Read(p)
@@ -79,6 +103,12 @@ func (c *Conn) CloseWrite() error {
 
 // Close closes the connection.
 func (c *Conn) Close() error {
+	c.mu.Lock()
+	c.closed = true
+	if c.reminder != nil {
+		c.reminder.Stop()
+	}
+	c.mu.Unlock()
 	c.gate.mu.Lock()
 	delete(c.gate.conns, c)
 	c.gate.mu.Unlock()

@@ -221,8 +221,8 @@ func (w *world) serveHTTP(client *dona.Client, listener net.Listener, config *do
 	}()
 }
 
-func (w *world) serveGRPC(client *dona.Client, listener net.Listener, config *dona.ServerConfig) {
-	handler := grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+func (w *world) grpcHandler() grpc.ServerOption {
+	return grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		header := metadata.ValueFromIncomingContext(stream.Context(), unitheader.MetadataKey)
 		err := stream.SendMsg(wrapperspb.Bytes([]byte(w.describe(stream.Context(), header))))
 		if method, _ := grpc.MethodFromServerStream(stream); method == "/test.Service/Stream" {
@@ -230,6 +230,10 @@ func (w *world) serveGRPC(client *dona.Client, listener net.Listener, config *do
 		}
 		return err
 	})
+}
+
+func (w *world) serveGRPC(client *dona.Client, listener net.Listener, config *dona.ServerConfig) {
+	handler := w.grpcHandler()
 	server := grpc.NewServer(handler)
 	if config != nil {
 		var err error

@@ -99,12 +99,15 @@ func (l *listener) prepare(raw net.Conn, config *tls.Config) (net.Conn, error) {
 	return secure, err
 }
 
-// PeerOfConn returns the peer of a connection from [Gate.Listener], or nil.
-func PeerOfConn(conn net.Conn) *Peer {
+// OriginOf identifies the caller on a connection from [Gate.Listener]. Any other connection is anonymous.
+func OriginOf(conn net.Conn) Origin {
 	if secure, ok := conn.(*tls.Conn); ok {
-		if accepted, ok := secure.NetConn().(*Conn); ok {
-			return accepted.peer
-		}
+		conn = secure.NetConn()
 	}
-	return nil
+	origin := Origin{Address: conn.RemoteAddr()}
+	if accepted, ok := conn.(*Conn); ok {
+		origin.Peer = accepted.peer
+		origin.Conn = accepted
+	}
+	return origin
 }

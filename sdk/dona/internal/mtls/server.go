@@ -38,10 +38,16 @@ type Server struct {
 	Gate *Gate
 }
 
+// An Origin is the other end of a call's connection.
+type Origin struct {
+	Address net.Addr
+	Peer    *Peer // nil without a client certificate
+	Conn    *Conn // required only if Peer is nil
+}
+
 // A Call is what a server knows about a request before its handler runs.
 type Call struct {
-	Peer          *Peer // nil without a client certificate
-	Address       net.Addr
+	Origin
 	IsHealthCheck bool
 	UnitHeader    []string
 }
@@ -76,8 +82,8 @@ func (s *Server) admitAnonymous(call Call) error {
 	if !s.AllowPlaintext {
 		return fmt.Errorf("%s requires mTLS with a workload identity; see dona.WithMTLS or dona proxy --upstream-spiffe", s.Gate.Service)
 	}
-	if !call.IsHealthCheck {
-		s.Gate.warnings.warn("admitted a call without mTLS", "address", hostOf(call.Address))
+	if !call.IsHealthCheck && call.Conn != nil {
+		call.Conn.noteAnonymous()
 	}
 	return nil
 }

@@ -103,7 +103,8 @@ func TestReinstatedCallerNeedsANewCertificate(t *testing.T) {
 		w.serve(dona.ServerConfig{})
 		source := w.renewable("/svc/orders")
 		orders := w.callerWith(source, dona.WithMTLS())
-		if result := orders.call(); w.handled.Load() != 0 {
+		result := orders.call()
+		if w.handled.Load() != 0 {
 			w.Fatalf("with the old certificate: %s", result)
 		}
 		source.current.Store(w.ca.Issue("/svc/orders", func(c *x509.Certificate) { c.NotBefore = reinstated }))
