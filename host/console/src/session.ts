@@ -2,6 +2,7 @@ import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import type { Caller } from "./api.gen";
 import { Store } from "./store";
+import { colorsKey } from "./version-colors";
 
 const hour = 3_600_000;
 const maxIdle = 12 * hour;
@@ -23,7 +24,7 @@ function followOtherTabs() {
   if (!unsaved && token.value !== saved().secret) token.set(saved().secret);
 }
 addEventListener("storage", (event) => {
-  if (event.key === "theme") return;
+  if (event.key === "theme" || event.key === colorsKey) return;
   unsaved = false;
   followOtherTabs();
 });
@@ -49,6 +50,7 @@ export function forgetSignIn() {
 
 export function signOut() {
   localStorage.removeItem("session");
+  localStorage.removeItem(colorsKey);
   token.set("");
 }
 

@@ -39,3 +39,9 @@ func TestConsoleSummary(t *testing.T) {
 	s := consoleSandbox(t)
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/summary.test.js"`))
 }
+
+// TestConsoleServices checks the order of services and panels, and the colours of versions.
+func TestConsoleServices(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/services.test.js"`))
+}

@@ -3,7 +3,9 @@ import uPlot from "uplot";
 import { clock, day, none } from "../format";
 import { useStore } from "../store";
 import { theme } from "../theme";
+import type { Color } from "../version-colors";
 import { Card, Empty } from "./layout";
+import { Version } from "./version";
 
 type Values = (number | null)[];
 type Props = {
@@ -15,6 +17,7 @@ type Props = {
   stable: Values;
   canary: Values;
   names: [stable?: string, canary?: string];
+  colors: { stable: Color; canary: Color };
   format: (value: number) => string;
   limit?: number;
   /** Summarize by the mean, because the last point of bursty traffic is often 0. */
@@ -23,8 +26,8 @@ type Props = {
 
 const height = 170;
 const palettes = {
-  light: { stable: "#3b74e0", canary: "#d97706", limit: "#c4262e", grid: "#e9ecf0", text: "#5b6573" },
-  dark: { stable: "#6ea0ff", canary: "#fbbf24", limit: "#ff8a8f", grid: "#252c36", text: "#9ba6b4" },
+  light: { limit: "#c4262e", grid: "#e9ecf0", text: "#5b6573" },
+  dark: { limit: "#ff8a8f", grid: "#252c36", text: "#9ba6b4" },
 };
 
 function timeLabel(seconds: number, step: number) {
@@ -40,6 +43,7 @@ function isolated(plot: uPlot, series: number) {
 
 function options(
   dark: boolean,
+  versions: Color[],
   format: Props["format"],
   onHover: (index?: number) => void,
 ): Omit<uPlot.Options, "width"> {
@@ -72,15 +76,23 @@ function options(
     ],
     series: [
       {},
-      line(colors.stable),
-      line(colors.canary),
+      ...versions.map((color) => line(dark ? color.dark : color.light)),
       { stroke: colors.limit, dash: [4, 4], points: { show: false } },
     ],
     hooks: { setCursor: [(plot) => onHover(plot.cursor.idx ?? undefined)] },
   };
 }
 
-function Plot({ title, times, stable, canary, format, limit, onHover }: Props & { onHover: (index?: number) => void }) {
+function Plot({
+  title,
+  times,
+  stable,
+  canary,
+  colors,
+  format,
+  limit,
+  onHover,
+}: Props & { onHover: (index?: number) => void }) {
   const element = useRef<HTMLDivElement>(null);
   const [plot, setPlot] = useState<uPlot | null>(null);
   const dark = useStore(theme) === "dark";
@@ -88,7 +100,7 @@ function Plot({ title, times, stable, canary, format, limit, onHover }: Props & 
     const parent = element.current;
     if (!parent) return;
     const created = new uPlot(
-      { ...options(dark, format, onHover), width: parent.clientWidth },
+      { ...options(dark, [colors.stable, colors.canary], format, onHover), width: parent.clientWidth },
       [[], [], [], []],
       parent,
     );
@@ -99,7 +111,7 @@ function Plot({ title, times, stable, canary, format, limit, onHover }: Props & 
       observer.disconnect();
       created.destroy();
     };
-  }, [dark, format, onHover]);
+  }, [dark, colors.stable, colors.canary, format, onHover]);
   useEffect(
     () => plot?.setData([times, stable, canary, times.map(() => limit ?? null)]),
     [plot, times, stable, canary, limit],
@@ -117,7 +129,7 @@ function Plot({ title, times, stable, canary, format, limit, onHover }: Props & 
 
 /** Plots canary beside stable. The legend shows the hovered values, or else the mean or the last measured. */
 export function Chart(props: Props) {
-  const { title, note, times, stable, canary, names, format, limit, average } = props;
+  const { title, note, times, stable, canary, names, colors, format, limit, average } = props;
   const [hover, setHover] = useState<number | undefined>(undefined);
   const reading = (values: Values) => {
     const measured = values.filter((v) => v !== null);
@@ -139,12 +151,10 @@ export function Chart(props: Props) {
       <p class="note scope">{note}</p>
       <div class="legend">
         <span>
-          <i class="stable" />
-          {names[0]} <b>{reading(stable)}</b>
+          <Version name={names[0]} color={colors.stable} /> <b>{reading(stable)}</b>
         </span>
         <span>
-          <i class="canary" />
-          {names[1]} <b>{reading(canary)}</b>
+          <Version name={names[1]} color={colors.canary} /> <b>{reading(canary)}</b>
         </span>
         {limit !== undefined && (
           <span>

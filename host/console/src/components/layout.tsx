@@ -60,6 +60,14 @@ export function Card({ title, note, actions, children }: Heading) {
   );
 }
 
+export function ShowAll({ total, onClick }: { total: number; onClick: () => void }) {
+  return (
+    <button type="button" class="link" onClick={onClick}>
+      Show all {total}
+    </button>
+  );
+}
+
 export function Badge({ tone, children }: Parent & { tone: Tone }) {
   return <span class={`badge ${tone}`}>{children}</span>;
 }

@@ -1,29 +1,35 @@
 import type { VariantWeight } from "../api.gen";
 import { num, share } from "../format";
+import { fill, versionColors } from "../version-colors";
+import { Version } from "./version";
 
 export const basisPoints = (weight: VariantWeight) => weight.basis_points || 100 * num(weight.weight);
 
-/** A bar that shows each variant's share of the traffic. */
-export function Split({ weights = [], canary }: { weights?: VariantWeight[]; canary?: string }) {
+type Props = { service?: string; weights?: VariantWeight[]; canary?: string };
+
+/** A bar that shows each variant's share of the traffic, with the canary last. */
+export function Split({ service, weights = [], canary }: Props) {
   if (!weights.length) return <span class="muted">All variants</span>;
-  const others = weights.filter((weight) => weight.variant !== canary);
-  const sorted = [...others, ...weights.filter((weight) => weight.variant === canary)];
-  const color = (index: number) => (index === others.length ? "canary" : ["stable", "third", "fourth"][index % 3]);
+  const sorted = weights.toSorted((a, b) => Number(a.variant === canary) - Number(b.variant === canary));
+  const variants = sorted.map((weight) => weight.variant);
+  const colorOf = versionColors(service, variants);
   return (
     <div class="split">
       <div class="bar">
         {sorted.map(
-          (weight, i) =>
+          (weight) =>
             basisPoints(weight) > 0 && (
-              <i key={weight.variant} class={color(i)} style={{ flexGrow: String(basisPoints(weight)) }} />
+              <i
+                key={weight.variant}
+                style={{ ...fill(colorOf(weight.variant)), flexGrow: String(basisPoints(weight)) }}
+              />
             ),
         )}
       </div>
       <div class="legend">
-        {sorted.map((weight, i) => (
+        {sorted.map((weight) => (
           <span key={weight.variant}>
-            <i class={color(i)} />
-            {weight.variant} <b>{share(basisPoints(weight))}</b>
+            <Version name={weight.variant} color={colorOf(weight.variant)} /> <b>{share(basisPoints(weight))}</b>
           </span>
         ))}
       </div>

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { HostStatus, ServiceSummary } from "../api.gen";
 import { Icon } from "../components/icon";
 import { Search } from "../components/inputs";
-import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page, Stat } from "../components/layout";
+import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page, ShowAll, Stat } from "../components/layout";
 import { explanation, liveCanary, RolloutBadge, schedule, transition } from "../components/rollout-state";
 import { Split } from "../components/split";
 import { Pager, pageSize, Table } from "../components/table";
@@ -22,7 +22,7 @@ function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary:
       <span class="muted">
         {transition(rollout)} · Step {num(rollout.step_index) + 1} of {schedule(rollout).length}
       </span>
-      {weights && <Split weights={weights} canary={rollout.canary_variant} />}
+      {weights && <Split service={service} weights={weights} canary={rollout.canary_variant} />}
       {rollout.summary ? (
         <span class="note">{printable(rollout.summary.headline)}</span>
       ) : (
@@ -94,7 +94,11 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
           "number",
         ],
         ["Flags", (s) => count(s.flags), "number"],
-        ["Traffic", (s) => s.weights && <Split weights={s.weights} canary={liveCanary(s.rollout)} />, "wide"],
+        [
+          "Traffic",
+          (s) => s.weights && <Split service={s.service} weights={s.weights} canary={liveCanary(s.rollout)} />,
+          "wide",
+        ],
         [
           "Last rollout",
           (s) =>
@@ -116,13 +120,7 @@ function Alarms({ alarms }: { alarms: string[] }) {
   return (
     <Card
       title="Alarms"
-      actions={
-        shown.length < alarms.length && (
-          <button type="button" class="link" onClick={() => setExpanded(true)}>
-            Show all {alarms.length}
-          </button>
-        )
-      }
+      actions={shown.length < alarms.length && <ShowAll total={alarms.length} onClick={() => setExpanded(true)} />}
     >
       <ul class="list alarms bad">
         {shown.map((alarm) => (

@@ -1,6 +1,7 @@
 import type { RolloutDetail, RolloutPoint, VariantStats } from "../api.gen";
 import { Chart } from "../components/chart";
 import { isLive } from "../components/rollout-state";
+import { rolloutColors } from "../components/version";
 import { decimal, millis, num, percent } from "../format";
 
 /** Inserts an empty point where recording stopped, so that the lines show a gap. */
@@ -16,8 +17,10 @@ export function RolloutCharts({ detail }: { detail: RolloutDetail }) {
   const points = withGaps(detail.points ?? [], 1000 * (detail.interval_seconds ?? 1));
   const hadRequests = points.some((point) => num(point.stable?.requests) + num(point.canary?.requests) > 0);
   if (!hadRequests && !isLive(status)) return null;
+  const colorOf = rolloutColors(status);
   const series = (value: (stats: VariantStats) => number | null) => ({
     names: [status.stable_variant, status.canary_variant] as [string?, string?],
+    colors: { stable: colorOf(status.stable_variant), canary: colorOf(status.canary_variant) },
     times: points.map((point) => num(point.unix_ms) / 1000),
     stable: points.map((point) => value(point.stable ?? {})),
     canary: points.map((point) => value(point.canary ?? {})),

@@ -68,6 +68,7 @@ function Progress({ detail: { status = {}, spec, canary_basis_points: canary = 0
       <Card title={isLive(status) ? "Traffic split" : "Final traffic split"}>
         <div class="body">
           <Split
+            service={status.service}
             canary={status.canary_variant}
             weights={[
               { variant: status.stable_variant, basis_points: 10000 - canary },

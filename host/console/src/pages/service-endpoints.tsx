@@ -8,7 +8,7 @@ import { useParam } from "../router";
 type Row = Endpoint & { health?: EndpointHealth; starting?: boolean };
 
 /** Joins endpoints with their health, failing ones first. Ejected ones are not in the snapshot. */
-function endpointRows({ config, checks, starting_endpoints: starting = [] }: StatusReply) {
+export function endpointRows({ config, checks, starting_endpoints: starting = [] }: StatusReply) {
   const rows = new Map<string | undefined, Row>(config?.endpoints?.map((e) => [e.id, e]));
   for (const endpoint of starting) {
     rows.set(endpoint.id, { ...endpoint, starting: true });

@@ -1,19 +1,23 @@
+import type { ComponentChildren } from "preact";
 import type { RolloutStatus, StatusReply } from "../api.gen";
 import { openDialog } from "../components/dialog";
-import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page, type Tone } from "../components/layout";
-import { isLive, PromotionNotices, RolloutBadge, stateName, stateTone, transition } from "../components/rollout-state";
+import { Badge, Card, Empty, Facts, Loaded, Notice, Page, type Tone } from "../components/layout";
+import { isLive, PromotionNotices, stateName, stateTone, transition } from "../components/rollout-state";
 import { basisPoints } from "../components/split";
 import { Table } from "../components/table";
+import { Version } from "../components/version";
 import { count, decimal, errorRate, latency, num, plural, share } from "../format";
 import { useQuery } from "../query";
 import { rolloutLink } from "../router";
 import { usePermissions } from "../session";
 import { covers } from "../summary";
+import { versionColors } from "../version-colors";
 import { StartRollout } from "./rollout-start";
 import { Callers, Experience } from "./service-callers";
-import { Endpoints } from "./service-endpoints";
+import { Endpoints, endpointRows } from "./service-endpoints";
 import { Explain } from "./service-explain";
 import { Flags } from "./service-flags";
+import { History } from "./service-history";
 import { SummaryCard } from "./summary-card";
 
 function Release({ rollout }: { rollout: RolloutStatus }) {
@@ -54,10 +58,18 @@ function Notices({ status: { rollout, warnings = [], checks, watchers, health } 
   );
 }
 
-function Variants({ status: { config = {}, stats = [] } }: { status: StatusReply }) {
+function variantNames({ config = {}, stats = [] }: StatusReply) {
   const { endpoints = [], weights = [], quarantined_variants: quarantined = [] } = config;
-  const names = new Set([...[...endpoints, ...weights, ...stats].map((item) => item.variant ?? ""), ...quarantined]);
-  const rows = [...names].sort().map((name) => ({ name, ...stats.find((s) => s.variant === name) }));
+  const names = [...endpoints, ...weights, ...stats].map((item) => item.variant ?? "");
+  return [...new Set([...names, ...quarantined])].sort();
+}
+
+function Variants({ service, status }: { service: string; status: StatusReply }) {
+  const { endpoints = [], weights = [], quarantined_variants: quarantined = [] } = status.config ?? {};
+  const rows = variantNames(status).map((name) => ({ name, ...status.stats?.find((s) => s.variant === name) }));
+  const weighted = weights.map((weight) => weight.variant);
+  // Only the versions that share the traffic must differ. The others can be many.
+  const colorOf = (name: string) => versionColors(service, weighted.includes(name) ? weighted : [name])(name);
   return (
     <Card title="Variants" note="Rates and latencies cover the last minute.">
       <Table
@@ -69,7 +81,10 @@ function Variants({ status: { config = {}, stats = [] } }: { status: StatusReply
             "Variant",
             (v) => (
               <>
-                <strong>{v.name}</strong> {quarantined.includes(v.name) && <Badge tone="bad">Quarantined</Badge>}
+                <strong>
+                  <Version name={v.name} color={colorOf(v.name)} />
+                </strong>{" "}
+                {quarantined.includes(v.name) && <Badge tone="bad">Quarantined</Badge>}
               </>
             ),
           ],
@@ -109,35 +124,23 @@ function Configuration({ status: { policy = {}, watchers = {}, ingresses, shared
   );
 }
 
-function History({ service }: { service: string }) {
-  const query = useQuery("ListRollouts", { service }, 5000);
-  return (
-    <Card title="Rollouts">
-      <Loaded query={query}>
-        {({ rollouts }) =>
-          rollouts ? (
-            <ul class="list">
-              {rollouts.map(({ status = {}, started_unix_ms }) => (
-                <li key={status.id} class="row">
-                  <div class="grow">
-                    <a href={rolloutLink(service, status.id)}>{transition(status)}</a>
-                    <p class="note">
-                      Started <Ago ms={started_unix_ms} />
-                    </p>
-                  </div>
-                  <RolloutBadge status={status} />
-                </li>
-              ))}
-            </ul>
-          ) : (
-            <Empty title="No rollouts yet">
-              Start one with <code>dona rollout start</code>
-            </Empty>
-          )
-        }
-      </Loaded>
-    </Card>
+/** The panels below the release. Empty ones come last, so a service that only has flags starts with those. */
+function Panels({ service, status }: { service: string; status: StatusReply }) {
+  const variants = (
+    <div key="variants" class="columns">
+      <Variants service={service} status={status} />
+      <Configuration status={status} />
+    </div>
   );
+  const panels: [panel: ComponentChildren, hasContent: boolean][] = [
+    [<History key="history" service={service} latest={status.rollout} />, Boolean(status.rollout)],
+    [variants, variantNames(status).length > 0],
+    [<Flags key="flags" service={service} status={status} />, Boolean(status.config?.flags)],
+    [<Endpoints key="endpoints" status={status} />, endpointRows(status).length > 0],
+    [<Callers key="callers" status={status} />, true],
+    [<Explain key="explain" service={service} />, true],
+  ];
+  return <>{panels.toSorted(([, a], [, b]) => Number(b) - Number(a)).map(([panel]) => panel)}</>;
 }
 
 export function Service({ service }: { service: string }) {
@@ -169,17 +172,7 @@ export function Service({ service }: { service: string }) {
             <Experience status={status} />
             {status.rollout && <Release rollout={status.rollout} />}
             <Notices status={status} />
-            <div class="columns">
-              <Variants status={status} />
-              <Configuration status={status} />
-            </div>
-            <Flags service={service} status={status} />
-            <Endpoints status={status} />
-            <Callers status={status} />
-            <div class="columns">
-              <Explain service={service} />
-              <History service={service} />
-            </div>
+            <Panels service={service} status={status} />
           </>
         )}
       </Loaded>
