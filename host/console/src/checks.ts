@@ -13,8 +13,8 @@ export const checkValue = ({ name = "", value }: AnalysisResult) => (builtIn.get
 /** The checks of a rollout, without those that have no limit or only apply to steps that it has not reached. */
 export function applicableChecks({ analysis = [], step_started_unix: stepStarted }: RolloutStatus) {
   return analysis.filter((check) => {
-    const unlimited = check.verdict === "VERDICT_PASS" && check.bound === "no absolute limit";
-    const notReached = !stepStarted && check.detail?.startsWith("not measured yet");
+    const unlimited = check.cause === "CAUSE_NO_LIMIT";
+    const notReached = !stepStarted && check.cause === "CAUSE_NOT_MEASURED";
     return !unlimited && !notReached;
   });
 }

@@ -18,20 +18,11 @@ export const levelOf = (summary?: ReleaseSummary) => (summary?.level && levels[s
 const withoutCounts = (text = "") => text.replace(/ \d+(?:\.\d+)?(?:( [a-z]+?)s?\b)?/g, " #$1");
 
 /**
- * Whether a warning or an alarm consists only of a summary's details, joined with "; ".
- * Counts are ignored, because an alarm is older than the summary by up to one tick of the host.
+ * Whether a warning or an alarm is one of a summary's details. Counts are ignored, because an alarm
+ * is older than the summary by up to one tick of the host.
  */
 export function covers(summary: ReleaseSummary | undefined, text: string) {
-  const details = summary?.details?.map((detail) => `${withoutCounts(detail)}; `) ?? [];
-  const joined = `${withoutCounts(text)}; `;
-  // A detail can contain the separator, and can be a prefix of another, so all matches are tried.
-  const offsets = new Set([0]);
-  for (const offset of offsets) {
-    for (const detail of details) {
-      if (joined.startsWith(detail, offset)) offsets.add(offset + detail.length);
-    }
-  }
-  return offsets.has(joined.length);
+  return summary?.details?.some((detail) => withoutCounts(detail) === withoutCounts(text)) ?? false;
 }
 
 export const actionKey = ({ kind, variant, differences }: ReleaseSummaryAction) =>

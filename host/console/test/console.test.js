@@ -177,7 +177,11 @@ step("watches a rollback and opens its evidence", async () => {
   await card("Release summary")
     .getByRole("heading", { name: `web: ${summary.headline}`, exact: true })
     .waitFor();
-  await sees(/^\d+ of \d+ requests failed: above 20 %/, card("Release summary").locator("dl"));
+  // After a long step, the limit for the last seconds is exceeded first.
+  await sees(
+    /^\d+ of \d+ requests (failed: above 20 %|in the last \d+ s failed)/,
+    card("Release summary").locator("dl"),
+  );
   assert.equal(await cause().count(), 0);
   const json = await reportWithoutSummary();
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
@@ -245,6 +249,7 @@ step("marks the cause of a rollback wherever the canary is worse", async () => {
   const reason = `${finding}; if that is intended, run: ${command}`;
   Object.assign(json.status, {
     difference: "not-found:GET /app.js",
+    breached_check: "built-in comparison",
     reason,
     analysis: [{ name: "built-in comparison", verdict: "VERDICT_BREACH", detail: reason }],
   });
@@ -279,6 +284,7 @@ step("shows a failed rehearsal and second opinions as text", async () => {
   Object.assign(json.status, {
     difference: `not-found:${route}`,
     reason: `built-in rehearsal: ${detail}`,
+    breached_check: "built-in rehearsal",
     analysis: [{ name: "built-in rehearsal", verdict: "VERDICT_BREACH", detail }],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
@@ -295,9 +301,11 @@ step("shows a rollback after the promotion without checks or cards that do not a
   Object.assign(json, { comparison: {}, points: [] });
   Object.assign(json.status, {
     reason: `after the promotion, ${finding}`,
+    cause: "CAUSE_BREACH_AFTER_PROMOTION",
+    breached_check: undefined,
     analysis: [
       { name: "built-in rehearsal", verdict: "VERDICT_PASS", bound: "no worse than stable" },
-      { name: "built-in gate", verdict: "VERDICT_PASS", bound: "no absolute limit" },
+      { name: "built-in gate", verdict: "VERDICT_PASS", bound: "no absolute limit", cause: "CAUSE_NO_LIMIT" },
     ],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
@@ -306,6 +314,28 @@ step("shows a rollback after the promotion without checks or cards that do not a
   await sees("before the promotion", card("Checks"));
   assert.deepEqual(await card("Checks").locator("tbody strong").allTextContents(), ["Rehearsal"]);
   assert.equal(await card("Comparison").or(card("Error rate")).count(), 0);
+  await page.unroute("**/GetRollout");
+});
+
+step("is not misled by a check or an operator that uses the host's phrases", async () => {
+  const json = await reportWithoutSummary();
+  const command = "dona rollout accept web --variant v2";
+  Object.assign(json.status, {
+    reason: `after the promotion, orders: too few; if that is intended, run: ${command}`,
+    cause: "CAUSE_OPERATOR",
+    breached_check: undefined,
+    step_started_unix: undefined,
+    analysis: [
+      { name: "exporter", verdict: "VERDICT_MISSING", detail: "not measured yet today", cause: "CAUSE_OTHER" },
+      { name: "queue", verdict: "VERDICT_PASS", bound: "no absolute limit", cause: "CAUSE_OTHER" },
+      { name: "later", verdict: "VERDICT_MISSING", detail: "in other words", cause: "CAUSE_NOT_MEASURED" },
+    ],
+  });
+  await page.route("**/GetRollout", (request) => request.fulfill({ json }));
+  await sees("too few", cause());
+  assert.equal(await cause().locator("strong").textContent(), "v2 was rolled back");
+  assert.equal(await cause().locator("code").count(), 0);
+  assert.deepEqual(await card("Checks").locator("tbody strong").allTextContents(), ["exporter", "queue"]);
   await page.unroute("**/GetRollout");
 });
 
@@ -809,7 +839,7 @@ step("filters the audit log and downloads an attestation that verifies", async (
   await open("audit?service=web");
   await page.getByLabel("Event type").selectOption("Rollouts");
   await page.getByLabel("Search events").fill("onerror");
-  await until(async () => (await page.locator(".timeline strong").allInnerTexts()).join() === "rollout.pause");
+  await until(async () => (await page.locator(".timeline strong").allInnerTexts()).join() === "Rollout paused");
   await inspect();
   // Small reports make the download span several of them.
   await page.route("**/GetAttestation", (route) =>

@@ -2,7 +2,7 @@
 // Run them with: go test ./cmd/internal/systest/cli -run TestConsoleServices
 import assert from "node:assert/strict";
 import { after, before } from "node:test";
-import { button, card, inspect, openBrowser, page, sees, step } from "./page.js";
+import { button, card, dialog, inspect, openBrowser, page, sees, step } from "./page.js";
 import { dona, serve, start, startHost, startTraffic, status, stopAll, until } from "./rig.js";
 
 const { DONA_HTTP_LISTEN, TEST_PROXY } = process.env;
@@ -124,4 +124,100 @@ step("separates two versions that meet with the same colour, and repairs its lis
   assert.deepEqual(await colorsOf("v8", "v9"), [eight[7], moved]);
   assert.notEqual(moved, eight[7]);
   await page.unrouteAll({ behavior: "wait" });
+});
+
+/** A service whose v2 has all the traffic, unless it was rolled back. */
+function service(name, state, level, { summary, stats } = {}) {
+  const headline = { LEVEL_FAILED: "v2 was rolled back", LEVEL_WARNING: "a check of v2 has no data" }[level];
+  return {
+    service: name,
+    weights: [{ variant: state === "STATE_ROLLED_BACK" ? "v1" : "v2", weight: 100 }],
+    stats,
+    rollout: {
+      state,
+      stable_variant: "v1",
+      canary_variant: "v2",
+      summary: { level, headline, variant: "v2", needs_attention: true, ...summary },
+    },
+  };
+}
+
+const numbered = (prefix, length) => Array.from({ length }, (_, i) => `${prefix}-${i}`);
+const failures = (variant) => [{ variant, requests: "100", errors: "90" }];
+// The last minute still has the failures that caused them.
+const rollbacks = numbered("done", 4).map((name) =>
+  service(name, "STATE_ROLLED_BACK", "LEVEL_FAILED", { stats: failures("v2") }),
+);
+const warnings = numbered("live", 8).map((name) => service(name, "STATE_PROMOTED", "LEVEL_WARNING"));
+const approval = service("gated", "STATE_PAUSED", "LEVEL_NOTICE", { summary: { headline: "v2 awaits approval" } });
+const sharedFault = { headline: "POST /contact fails on both versions", needs_attention: false };
+const listed = () => card("Needs attention").locator("li strong").allTextContents();
+
+async function showOverview(services, alarms) {
+  await page.unrouteAll({ behavior: "wait" });
+  await page.route("**/ListServiceSummaries", (request) =>
+    request.fulfill({ json: request.request().postDataJSON().live_only ? {} : { services } }),
+  );
+  const json = {
+    store: "embedded",
+    store_state: "ready",
+    alarms: alarms.map(({ text }) => text),
+    typed_alarms: alarms,
+  };
+  await page.route("**/GetHost", (request) => request.fulfill({ json }));
+  await page.reload();
+  await sees("Embedded store");
+  await sees("live-7", card("Needs attention"));
+}
+
+step("lists failing users first, then live warnings, and collapses only the rest", async () => {
+  const failing = numbered("users", 6).map((name) =>
+    service(name, "STATE_PROMOTED", "LEVEL_NOTICE", { summary: { ...sharedFault, users_failing: true } }),
+  );
+  const outage = {
+    kind: "KIND_OTHER",
+    source: "outage",
+    service: "static",
+    text: "service static: callers get no endpoint",
+  };
+  await showOverview([...rollbacks, approval, ...warnings, ...failing], [outage]);
+  const pressing = ["static", ...numbered("users", 6), ...numbered("live", 8)];
+  assert.deepEqual(await listed(), pressing);
+  assert.equal(await card("Needs attention").getByText("Failing now").count(), 7);
+  assert.equal(await card("Alarms").count(), 0);
+  await button("Show all 20").click();
+  assert.deepEqual(await listed(), [...pressing, "gated", ...numbered("done", 4)]);
+  await inspect("attention-order");
+});
+
+step("ranks the services of a host that does not report failing users", async () => {
+  const stopped = service("stopped", "STATE_ROLLED_BACK", "LEVEL_FAILED", {
+    summary: { headline: "v1 has no healthy instance", variant: "v1" },
+  });
+  const shared = service("shared", "STATE_PROMOTED", "LEVEL_NOTICE", { summary: sharedFault, stats: failures("v2") });
+  const outage = "service static: callers get no endpoint";
+  await showOverview(
+    [...rollbacks, ...warnings, shared, stopped],
+    [
+      ...numbered("plugin", 6).map((text) => ({ kind: "KIND_OTHER", text })),
+      { kind: "KIND_RELEASE", service: "shared", text: "service shared: POST /contact keeps failing" },
+      { kind: "KIND_OTHER", service: "static", text: outage },
+    ],
+  );
+  assert.deepEqual(await listed(), ["shared", "stopped", ...numbered("live", 8)]);
+  assert.deepEqual(await card("Alarms").locator("li").allTextContents(), [...numbered("plugin", 5), outage]);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
+step("titles audit entries in words, also those of an unknown kind", async () => {
+  await open("audit?service=web&kinds=rollout.promote");
+  await sees("Promoted", page.locator(".timeline strong"));
+  const entries = [{ seq: "1", kind: "last_resort.begin", evidence: [{ kind: "rollout_template" }] }];
+  await page.route("**/ListAuditEntries", (request) => request.fulfill({ json: { entries } }));
+  await sees("Last resort begin", page.locator(".timeline strong"));
+  await button("Evidence").click();
+  assert.deepEqual(await dialog().getByRole("heading").allTextContents(), [
+    "Audit entry 1: Last resort begin",
+    "Evidence: rollout template",
+  ]);
 });

@@ -308,7 +308,7 @@ step("shows routes and errors as text, and keeps the alarms that the summary doe
       failing: true,
       outage: {},
       summary: "every request fails",
-      alarms: [laterAlarm, details[1], ...otherAlarms],
+      alarms: [details[0].replace("4 of 9", "15 of 30"), details[1], ...otherAlarms],
     };
     json.health.causes = [details[0]];
     json.warnings = [details[1], "a flag is unused"];
@@ -359,9 +359,19 @@ step("finds a service that needs a person on a later page, and keeps other servi
     };
     return request.fulfill({ json: request.request().postDataJSON().page_token ? last : first });
   });
-  const uncovered = [`service zoo: ${laterAlarm}`, ...otherAlarms.map((alarm) => `service shop: ${alarm}`)];
+  const alarm = (kind, service, text) => ({ kind, service, text: `service ${service}: ${text}` });
+  // The list has no summary for the first, and the second repeats a summary's words.
+  const uncovered = [
+    alarm("KIND_RELEASE", "unlisted", laterAlarm),
+    ...[details[1], ...otherAlarms].map((text) => alarm("KIND_OTHER", "shop", text)),
+  ];
   const restore = await intercept("GetHost", (json) => {
-    json.alarms = [`service shop: ${laterAlarm}`, "service mail: mail is down", ...uncovered];
+    json.typed_alarms = [
+      alarm("KIND_RELEASE", "shop", laterAlarm),
+      alarm("KIND_RELEASE", "mail", "in other words"),
+      ...uncovered,
+    ];
+    json.alarms = json.typed_alarms.map(({ text }) => text);
   });
   await open("");
   await sees(notice.headline, card("Notices"));
@@ -369,7 +379,10 @@ step("finds a service that needs a person on a later page, and keeps other servi
     "Failed zoo v2 was rolled back",
     `Warning shop ${shownRoute} fails on v2`,
   ]);
-  assert.deepEqual(await card("Alarms").locator("li").allTextContents(), uncovered.map(shown));
+  assert.deepEqual(
+    await card("Alarms").locator("li").allTextContents(),
+    uncovered.map(({ text }) => shown(text)),
+  );
   await inspect("attention-hostile");
   await restore();
 });

@@ -24,31 +24,23 @@ export const schedule = (status: RolloutStatus): RolloutStep[] =>
 
 const stepShare = (status: RolloutStatus) => share(schedule(status)[num(status.step_index)]?.basis_points);
 
-/** The breached check that a rollout's reason names, or whose detail it repeats. */
-function decidingCheck({ analysis = [], reason = "" }: RolloutStatus) {
-  const breached = analysis.filter((check) => check.verdict === "VERDICT_BREACH" && !check.advisory);
-  return breached.find((check) => reason.startsWith(`${check.name}: `) || reason === check.detail);
-}
-
-const afterPromotion = /^after (the|its) promotion, /;
-
 /** Whether the host rolled the canary back during its bake or standby time. */
-export const failedAfterPromotion = ({ state, reason = "" }: RolloutStatus) =>
-  state === "STATE_ROLLED_BACK" && afterPromotion.test(reason);
+export const failedAfterPromotion = ({ state, cause }: RolloutStatus) =>
+  state === "STATE_ROLLED_BACK" && cause === "CAUSE_BREACH_AFTER_PROMOTION";
 
 function rollbackTime(status: RolloutStatus) {
   if (failedAfterPromotion(status)) return " after its promotion";
   return status.step_started_unix ? ` at the ${stepShare(status)} step` : "";
 }
 
-/** Splits the reason of a rollback into its cause and the command that accepts the difference. */
+/** Shortens the reason of a rollback to its cause, and sets apart the command that accepts its difference. */
 export function rollbackCause(status: RolloutStatus) {
-  const check = decidingCheck(status);
-  const reason = (status.reason ?? "").replace(afterPromotion, "");
-  const prefix = `${check?.name}: `;
+  const { breached_check: name, reason: complete = "" } = status;
+  const reason = failedAfterPromotion(status) ? complete.replace(/^after (the|its) promotion, /, "") : complete;
+  const prefix = `${name}: `;
   const text = (reason.startsWith(prefix) ? reason.slice(prefix.length) : reason).replace(/^the /, "The ");
-  const advice = /; if that is intended, run: (dona rollout accept [^;]*)/.exec(text);
-  const because = check ? ` because it failed the ${checkName(check)} check` : "";
+  const advice = status.difference ? /; if that is intended, run: (dona rollout accept [^;]*)/.exec(text) : null;
+  const because = name ? ` because it failed the ${checkName({ name })} check` : "";
   return {
     summary: `${status.canary_variant} was rolled back${rollbackTime(status)}${because}`,
     cause: advice ? text.replace(advice[0], "") : text,
@@ -62,7 +54,7 @@ export function explanation(status: RolloutStatus) {
   const step = stepShare(status);
   const missing = analysis.filter((check) => check.verdict === "VERDICT_MISSING" && !check.advisory);
   if (status.awaiting_approval) return `${canary} completed the ${step} step and needs approval to continue.`;
-  if (state === "STATE_HOLDING" && missing.length && reason.includes("MISSING")) {
+  if (state === "STATE_HOLDING" && missing.length && !status.alarm) {
     const causes = missing.map((check) => `the ${checkName(check)} check has no verdict (${check.detail})`);
     return `${canary} is holding at ${step} because ${causes.join(" and ")}.`;
   }

@@ -1,5 +1,6 @@
 import { decodeText } from "../api";
 import type { AuditEntry, EvidenceRef } from "../api.gen";
+import { entryTitle, evidenceTitle } from "../audit-titles";
 import { clock, day, num } from "../format";
 import { useQuery } from "../query";
 import { flagLink, rolloutLink } from "../router";
@@ -20,9 +21,10 @@ const isRehearsal = (item: EvidenceRef) => item.kind === "query:built-in rehears
 
 function Evidence({ service, item }: { service?: string; item: EvidenceRef }) {
   const query = useQuery("GetEvidence", { service, sha256: item.sha256 }, Infinity);
+  const title = `Evidence: ${evidenceTitle(item.kind)}`;
   return (
     <div>
-      <h3>Evidence: {item.kind}</h3>
+      <h3>{title}</h3>
       <p class="note mono">sha256:{item.sha256}</p>
       <Loaded query={query}>
         {({ data }) => {
@@ -30,7 +32,7 @@ function Evidence({ service, item }: { service?: string; item: EvidenceRef }) {
           return (
             <>
               {shots && <Pictures page={shots.page} stable={shots.stable} canary={shots.canary} />}
-              <textarea class="output" readOnly aria-label={`Evidence: ${item.kind}`} value={indent(text)} />
+              <textarea class="output" readOnly aria-label={title} value={indent(text)} />
             </>
           );
         }}
@@ -42,12 +44,19 @@ function Evidence({ service, item }: { service?: string; item: EvidenceRef }) {
 export function showEntry(entry: AuditEntry) {
   const items = [...(entry.evidence ?? [])].sort((a, b) => Number(isRehearsal(b)) - Number(isRehearsal(a)));
   showDialog(
-    `Audit entry ${entry.seq}: ${entry.kind}`,
+    `Audit entry ${entry.seq}: ${entryTitle(entry.kind)}`,
     <>
       {items.map((item) => (
         <Evidence key={item.kind} service={entry.service} item={item} />
       ))}
-      <Facts items={{ time: new Date(num(entry.time_ms)).toISOString(), actor: entry.actor, ...entry.detail }} />
+      <Facts
+        items={{
+          kind: entry.kind,
+          time: new Date(num(entry.time_ms)).toISOString(),
+          actor: entry.actor,
+          ...entry.detail,
+        }}
+      />
     </>,
   );
 }
@@ -93,8 +102,10 @@ export function Timeline({ entries, linkRollouts }: { entries: AuditEntry[]; lin
           <i class={tone(entry.kind ?? "")} />
           <div>
             <div class="row">
-              <strong>{entry.kind}</strong>
-              <span class="note grow actor">{entry.actor}</span>
+              <strong>{entryTitle(entry.kind)}</strong>
+              <span class="note grow actor">
+                {entry.kind} · {entry.actor}
+              </span>
               {linkRollouts && entry.kind?.startsWith("rollout.") && (
                 <a href={rolloutLink(entry.service, entry.detail?.id)}>Rollout</a>
               )}

@@ -5,13 +5,17 @@ import { Badge, Facts } from "../components/layout";
 import { served } from "../flags";
 import { usePermissions } from "../session";
 
+const currentRule = async (service: string, key?: string) =>
+  (await call("GetStatus", { service })).config?.flags?.find((f) => f.flag === key);
+
 /** Disables the flag's current definition, so that a concurrent edit neither blocks this nor is lost. */
 async function disable(service: string, key?: string, reason?: string, retries = 5): Promise<void> {
-  const flag = (await call("GetStatus", { service })).config?.flags?.find((f) => f.flag === key);
+  const flag = await currentRule(service, key);
   if (!flag) throw new Error(`${key} has been deleted.`);
   await call("SetFlag", { rule: { ...flag, service, disabled: true }, expected_version: flag.version, reason }).catch(
-    (error: ApiError) => {
-      if (retries === 0 || !error.message.includes("expected_version")) throw error;
+    async (error: ApiError) => {
+      const mayRetry = retries > 0 && error.code === "failed_precondition";
+      if (!mayRetry || (await currentRule(service, key))?.version === flag.version) throw error;
       return disable(service, key, reason, retries - 1);
     },
   );

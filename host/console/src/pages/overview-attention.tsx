@@ -1,19 +1,17 @@
 import { useState } from "preact/hooks";
 import { call } from "../api";
-import type { ServiceSummary } from "../api.gen";
-import { Card } from "../components/layout";
+import type { Alert, ServiceSummary } from "../api.gen";
+import { type Headline, isPressing, triage } from "../attention";
+import { Card, ShowAll } from "../components/layout";
 import { printable } from "../format";
 import { usePolling } from "../query";
 import { serviceLink } from "../router";
-import { covers, levelOf } from "../summary";
 import { LevelBadge } from "./summary-card";
 
 const maxPageSize = 200;
 const shownAtFirst = 5;
 
-const rank = ({ rollout }: ServiceSummary) => levelOf(rollout?.summary).rank;
-
-/** Reads every page, because a service that needs attention can be on any of them. Returns the worst first. */
+/** Reads every page, because a service that needs attention can be on any of them. */
 async function listReleases() {
   const services: ServiceSummary[] = [];
   let token: string | undefined;
@@ -22,19 +20,10 @@ async function listReleases() {
     services.push(...(page.services ?? []).filter(({ rollout }) => rollout?.summary));
     token = page.next_page_token;
   } while (token);
-  return services.sort((a, b) => rank(b) - rank(a));
+  return services;
 }
 
-function standsFor({ service, rollout }: ServiceSummary, alarm: string) {
-  const prefix = `service ${service}: `;
-  return alarm.startsWith(prefix) && covers(rollout?.summary, alarm.slice(prefix.length));
-}
-
-/**
- * Returns the services that need a person, those with an alarm that is only a notice, and the
- * alarms that the headlines of neither stand for.
- */
-export function useAttention(alarms: string[]) {
+export function useAttention(alarms: Alert[]) {
   const [large, setLarge] = useState(false);
   const load = async () => {
     const services = await listReleases();
@@ -42,39 +31,32 @@ export function useAttention(alarms: string[]) {
     return services;
   };
   const { data: releases = [], error } = usePolling("releases", load, large ? 15_000 : 3000);
-  const urgent = releases.filter(({ rollout }) => rollout?.summary?.needs_attention);
-  const alarming = releases.filter((release) => alarms.some((alarm) => standsFor(release, alarm)));
-  return {
-    error,
-    urgent,
-    notices: alarming.filter((release) => !urgent.includes(release)),
-    otherAlarms: alarms.filter((alarm) => !alarming.some((release) => standsFor(release, alarm))),
-  };
+  return { error, ...triage(releases, alarms) };
 }
 
-export function Headlines({ title, services }: { title: string; services: ServiceSummary[] }) {
+export function Headlines({ title, headlines }: { title: string; headlines: Headline[] }) {
   const [expanded, setExpanded] = useState(false);
-  if (!services.length) return null;
-  const shown = expanded ? services : services.slice(0, shownAtFirst);
+  if (!headlines.length) return null;
+  const shown = headlines.filter((headline, index) => expanded || index < shownAtFirst || isPressing(headline));
   return (
     <Card
       title={title}
       actions={
-        shown.length < services.length && (
-          <button type="button" class="link" onClick={() => setExpanded(true)}>
-            Show all {services.length}
-          </button>
-        )
+        shown.length < headlines.length && <ShowAll total={headlines.length} onClick={() => setExpanded(true)} />
       }
     >
       <ul class="list headlines">
-        {shown.map(({ service, rollout }) => (
+        {shown.map(({ service, summary, urgency }) => (
           <li key={service}>
             <a href={serviceLink(service)}>
               <span>
-                <LevelBadge summary={rollout?.summary} />
+                <LevelBadge summary={summary} />
               </span>{" "}
-              <strong>{service}</strong> <span>{printable(rollout?.summary?.headline)}</span>
+              <strong>{service}</strong>{" "}
+              <span>
+                {urgency === "users failing" && <b class="bad">Failing now: </b>}
+                {printable(summary.headline)}
+              </span>
             </a>
           </li>
         ))}

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { HostStatus, ServiceSummary } from "../api.gen";
+import type { Alert, HostStatus, ServiceSummary } from "../api.gen";
 import { Icon } from "../components/icon";
 import { Search } from "../components/inputs";
 import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page, ShowAll, Stat } from "../components/layout";
@@ -114,19 +114,20 @@ function Services({ rows, filtered }: { rows?: ServiceSummary[]; filtered: boole
   );
 }
 
-function Alarms({ alarms }: { alarms: string[] }) {
+/** An alarm about a service is never collapsed, because its users may be affected. */
+function Alarms({ alarms }: { alarms: Alert[] }) {
   const [expanded, setExpanded] = useState(false);
-  const shown = expanded ? alarms : alarms.slice(0, 5);
+  const shown = alarms.filter(({ service }, index) => expanded || index < 5 || service);
   return (
     <Card
       title="Alarms"
       actions={shown.length < alarms.length && <ShowAll total={alarms.length} onClick={() => setExpanded(true)} />}
     >
       <ul class="list alarms bad">
-        {shown.map((alarm) => (
-          <li key={alarm}>
+        {shown.map(({ text }) => (
+          <li key={text}>
             <Icon name="warn" />
-            <p>{printable(alarm)}</p>
+            <p>{printable(text)}</p>
           </li>
         ))}
       </ul>
@@ -184,7 +185,7 @@ export function Overview() {
   const services = usePagedQuery("ListServiceSummaries", { query }, pageSize);
   const live = usePagedQuery("ListServiceSummaries", { live_only: true }, 4);
   const host = useQuery("GetHost", cluster ? {} : null, 5000);
-  const hostAlarms = host.data?.alarms ?? [];
+  const hostAlarms = (host.data?.alarms ?? []).map((text, index) => ({ ...host.data?.typed_alarms?.[index], text }));
   const { urgent, notices, otherAlarms: alarms, error } = useAttention(hostAlarms);
   // API tokens fail during a store outage, which leaves an outdated list of hosts.
   const known = host.data && host.error ? { ...host.data, other_hosts: undefined } : host.data;
@@ -194,7 +195,7 @@ export function Overview() {
       {error && !error.transient && (
         <Notice tone="bad">Could not list the services that need attention: {error.message}</Notice>
       )}
-      <Headlines title="Needs attention" services={urgent} />
+      <Headlines title="Needs attention" headlines={urgent} />
       <div class="stats">
         <Stat
           name="Services"
@@ -219,7 +220,7 @@ export function Overview() {
         {cluster && <HostCount host={known} degraded={degraded} />}
       </div>
       {alarms.length > 0 && <Alarms alarms={alarms} />}
-      <Headlines title="Notices" services={notices} />
+      <Headlines title="Notices" headlines={notices} />
       <div class={cluster ? "columns" : ""}>
         <Card title="Live rollouts">
           <Loaded query={live}>

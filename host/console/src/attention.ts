@@ -1,0 +1,78 @@
+// Decides which services the overview lists by their headline, and in which order.
+import type { Alert, ReleaseSummary, ServiceSummary } from "./api.gen";
+import { basisPoints } from "./components/split";
+import { sum } from "./format";
+import { levelOf } from "./summary";
+
+/** Most urgent first. */
+const urgencies = ["users failing", "live warning", "waiting", "finished rollback"] as const;
+type Urgency = (typeof urgencies)[number];
+
+export type Headline = { service: string; summary: ReleaseSummary; urgency: Urgency };
+
+/** Fewer failures are no evidence of an outage. */
+const minFailures = 5;
+
+function serves({ weights }: ServiceSummary, variant?: string) {
+  return weights?.some((weight) => weight.variant === variant && basisPoints(weight) > 0) ?? false;
+}
+
+/** Stands in for users_failing, which hosts up to 0.8.0 do not set. */
+function mostRequestsFail(service: ServiceSummary) {
+  const serving = service.stats?.filter(({ variant }) => !service.weights || serves(service, variant)) ?? [];
+  const errors = sum(serving.map((stats) => stats.errors));
+  return errors >= minFailures && 2 * errors >= sum(serving.map((stats) => stats.requests));
+}
+
+/** Whether the headline is about a version that has lost its traffic. An outage has the same level. */
+function isFinishedRollback(service: ServiceSummary) {
+  const { state, canary_variant: canary, summary } = service.rollout ?? {};
+  return state === "STATE_ROLLED_BACK" && summary?.variant === canary && !serves(service, canary);
+}
+
+function urgencyOf(service: ServiceSummary, summary: ReleaseSummary): Urgency {
+  if (summary.users_failing || mostRequestsFail(service)) return "users failing";
+  if (summary.level === "LEVEL_FAILED") return isFinishedRollback(service) ? "finished rollback" : "live warning";
+  return summary.level === "LEVEL_WARNING" ? "live warning" : "waiting";
+}
+
+/** A service without a rollout has no summary, and that of an older host can be about something else. */
+function outageHeadline({ service = "" }: Alert, summary?: ReleaseSummary): Headline {
+  const generic: ReleaseSummary = { level: "LEVEL_FAILED", headline: "almost all requests fail" };
+  return { service, summary: summary?.users_failing ? summary : generic, urgency: "users failing" };
+}
+
+const byUrgency = (a: Headline, b: Headline) =>
+  urgencies.indexOf(a.urgency) - urgencies.indexOf(b.urgency) || levelOf(b.summary).rank - levelOf(a.summary).rank;
+
+/** Whether a headline must be visible without expanding its list. */
+export const isPressing = ({ urgency }: Headline) => urgency === "users failing" || urgency === "live warning";
+
+const isOutage = (alarm: Alert) => alarm.source === "outage" && Boolean(alarm.service);
+
+/**
+ * Returns the services that need a person, those with an alarm that is only a notice, and the
+ * alarms that the headlines of neither stand for.
+ */
+export function triage(services: ServiceSummary[], alarms: Alert[]) {
+  const summaries = new Map(services.map(({ service, rollout }) => [service, rollout?.summary]));
+  const isSummarized = (alarm: Alert) => alarm.kind === "KIND_RELEASE" && Boolean(summaries.get(alarm.service));
+  const alarming = new Set(alarms.filter(isSummarized).map((alarm) => alarm.service));
+  const urgent = alarms.filter(isOutage).map((alarm) => outageHeadline(alarm, summaries.get(alarm.service)));
+  const inOutage = new Set(urgent.map(({ service }) => service));
+  const notices: Headline[] = [];
+  for (const item of services) {
+    const { service = "", rollout: { summary } = {} } = item;
+    if (!summary || inOutage.has(service)) continue;
+    const isListed = summary.needs_attention || summary.users_failing || alarming.has(service);
+    if (!isListed) continue;
+    const headline = { service, summary, urgency: urgencyOf(item, summary) };
+    const needsPerson = summary.needs_attention || headline.urgency === "users failing";
+    (needsPerson ? urgent : notices).push(headline);
+  }
+  return {
+    urgent: urgent.sort(byUrgency),
+    notices: notices.sort(byUrgency),
+    otherAlarms: alarms.filter((alarm) => !isOutage(alarm) && !isSummarized(alarm)),
+  };
+}
