@@ -7,13 +7,18 @@ import { colorsKey } from "./version-colors";
 const hour = 3_600_000;
 const maxIdle = 12 * hour;
 
+function deleteSession() {
+  localStorage.removeItem("session");
+  localStorage.removeItem(colorsKey);
+}
+
 // Tabs share the token through local storage. It is not a cookie, so the browser never attaches
 // it to another site's request or sends it to another port.
 function saved() {
   const [used, secret = ""] = localStorage.getItem("session")?.split(" ") ?? [];
   const idle = Date.now() - Number(used);
   if (idle < maxIdle) return { secret, idle };
-  localStorage.removeItem("session");
+  if (used !== undefined) deleteSession();
   return { secret: "", idle };
 }
 
@@ -26,6 +31,7 @@ function followOtherTabs() {
 addEventListener("storage", (event) => {
   if (event.key === "theme" || event.key === colorsKey) return;
   unsaved = false;
+  if (event.key === "session" && !event.newValue) localStorage.removeItem(colorsKey); // this tab may have added some since
   followOtherTabs();
 });
 addEventListener("pageshow", followOtherTabs);
@@ -45,12 +51,11 @@ export function keepSignIn() {
 
 /** Deletes a token that the host has rejected, but not a different one that other tabs use. */
 export function forgetSignIn() {
-  if (token.value === saved().secret) localStorage.removeItem("session");
+  if (token.value === saved().secret) deleteSession();
 }
 
 export function signOut() {
-  localStorage.removeItem("session");
-  localStorage.removeItem(colorsKey);
+  deleteSession();
   token.set("");
 }
 

@@ -18,7 +18,7 @@ const palette: Color[] = [
 export const colorsKey = "colors";
 const maxRemembered = 2000;
 
-/** The names are hashed, because the list can outlast a sign-in. */
+/** The names are hashed, because the list stays on disk if the user does not sign out. */
 type Assignment = [service: number, variant: number, slot: number];
 
 const isAssignment = (item: unknown): item is Assignment =>
