@@ -127,7 +127,7 @@ func TestRollbackOnAFullStore(t *testing.T) {
 		}
 		s.rollsBack()
 		notified("web: v2 was rolled back")
-		notified("Dodona: store alarm raised")
+		notified("Dodona: the store needs attention")
 		s.free()
 	})
 }

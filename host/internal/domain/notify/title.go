@@ -1,9 +1,6 @@
 package notify
 
-import (
-	"cmp"
-	"strings"
-)
+import "cmp"
 
 // alarmTitles describes each source of alarms. A source is an internal name, which only scripts should see.
 var alarmTitles = map[string]string{
@@ -41,7 +38,7 @@ func (e *event) setTitle() {
 	case e.Title != "":
 	case e.Release != nil && e.Type != typeResolved:
 		e.Title = e.Service + ": " + e.Release.Headline
-	case strings.HasPrefix(e.Type, "alarm."):
+	case e.Type == typeRaised, e.Type == typeResolved:
 		e.Title = e.alarmTitle("")
 	default:
 		e.Title = e.Summary
