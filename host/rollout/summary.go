@@ -21,7 +21,7 @@ import (
 // summaryInput takes a rollout with the rest of its status. A corrupt record of the service must not
 // hide that status, so it only makes the summary less complete.
 func (c *Controller) summaryInput(tx store.ReadTx, r *statev1.Rollout, st *donav1.RolloutStatus) (summary.Input, error) {
-	in := summary.Input{Rollout: r, Status: st, Now: tx.Now()}
+	in := summary.Input{Rollout: r, Status: st, Now: tx.Now(), OwnGate: c.gateReplaced()}
 	if s, err := stateOf(r); err == nil {
 		in.Share = cmp.Or(st.TrafficBasisPoints, s.trafficShare())
 		in.StepsLeft = s.stepsLeft()
@@ -82,6 +82,7 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 	}
 	withdraws := d.Event == Rollback || d.Event == WasAborted || s.deferred != 0
 	if !withdraws && c.variants.Records != nil {
+		in.OwnGate = c.gateReplaced()
 		if history, err := c.variants.Records.VariantHistory(tx, st.Service); err == nil {
 			in.History = history
 			addWarnings(st, variants.Suspected(history)...)

@@ -33,6 +33,8 @@ type Input struct {
 	// StepsLeft is the least time until the promotion, while a rollout progresses.
 	StepsLeft time.Duration
 	Now       time.Time
+	// OwnGate means that a user's plugin has replaced the compare gate's, and gets the proofs during the steps.
+	OwnGate bool
 	Service
 
 	// earlier selects what is known about the versions before the rollout's; see predecessor.go.

@@ -175,6 +175,8 @@ func (in *Input) nextStep(c *statev1.Concern) string {
 	switch {
 	case c.Obstacle != "":
 		return "Dodona will not roll back, because " + c.Obstacle
+	case c.Tested && in.OwnGate && in.live() && c.Variant == in.canary():
+		return "Users who try again get " + c.Control + ", and your own check decides about a rollback"
 	case c.Tested:
 		return "Users who try again get " + c.Control + ", and Dodona rolls back if it works"
 	case c.Variant == in.canary() && in.Rollout.GetState() == donav1.RolloutStatus_STATE_HOLDING:

@@ -89,3 +89,11 @@ func TestLatestStepCountsAbandonedRequests(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestReplacedGateDecidesDuringTheSteps(t *testing.T) {
+	in := release(progressing, "", failingRoute("POST /save"))
+	in.OwnGate = true
+	if now := Of(in).Now; !strings.HasSuffix(now, "your own check decides about a rollback.") {
+		t.Errorf("got %s", now)
+	}
+}
