@@ -18,6 +18,7 @@ func (in *Input) breachedChecks() *finding {
 	first := checks[0]
 	f := &finding{level: warning, variant: first.Variant, attention: true, secondary: true, now: []string{in.serving()}}
 	f.headline = first.Variant + " fails " + checkNamed(first.Subject) + andOthers(len(checks), "check")
+	f.past = checkNamed(first.Subject) + " failed"
 	for _, c := range checks {
 		f.evidence = append(f.evidence, &evidence{Label: c.Subject, Text: c.Variant + ": " + c.Detail, OldText: c.Control + ": not measured"})
 		f.topics = append(f.topics, topic(warning, 0, c.Variant, "breach", c.Subject))

@@ -79,3 +79,12 @@ func TestFixEndsTheTroubleOfAVersionThatServesAgain(t *testing.T) {
 		t.Errorf("got %v", s)
 	}
 }
+
+func TestFixNamesTheCheckThatItsPredecessorFailed(t *testing.T) {
+	in := releaseOfFix(promoted)
+	breach := in.History.Suspicions.Concerns[0]
+	breach.Kind, breach.Subject = statev1.Concern_KIND_CHECK_BREACHED, "orders"
+	if got := Of(in).Headline; got != `v3 is live, and replaces v2, on which the check "orders" failed` {
+		t.Errorf("got %s", got)
+	}
+}
