@@ -138,7 +138,8 @@ func TestOutageAlarmAlwaysHasItsLevel(t *testing.T) {
 		"after a rollback":   {status: rolledBack},
 	} {
 		r := (&Notifier{Releases: &releases{status: c.status}}).raisedEvent(nil, "key", outage, c.incidents).Release
-		if r == nil || r.Level != "failed" || !r.UsersFailing || r.Headline != "almost all requests fail" {
+		isUrgent := r != nil && r.Level == "failed" && r.UsersFailing
+		if !isUrgent || r.Headline != "almost all requests fail" {
 			t.Errorf("%s: got %+v", name, r)
 		}
 	}

@@ -35,8 +35,9 @@ func TestNewestReleaseLeads(t *testing.T) {
 		{rolledBack, failed, "v3 was rolled back; POST /save fails on v2 for 4 users", "Go back to v1 from v2; Details"},
 	} {
 		s := Of(releaseOfFix(c.state))
-		leads := s.Variant == "v3" && s.Level == c.level && s.Headline == c.headline && labels(s) == c.actions
-		if !leads || s.UsersFailing != (c.state != promoted) || !strings.Contains(s.String(), "v2: 9 of 10 requests failed") {
+		leads := s.Variant == "v3" && s.Headline == c.headline && labels(s) == c.actions
+		isRanked := s.Level == c.level && s.UsersFailing == (c.state != promoted)
+		if !leads || !isRanked || !strings.Contains(s.String(), "v2: 9 of 10 requests failed") {
 			t.Errorf("%s: got %v", c.state, s)
 		}
 	}

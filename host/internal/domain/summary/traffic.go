@@ -172,10 +172,11 @@ func (in *Input) worseRoutes() *finding {
 
 // nextStep says what the host does about a route that looks worse.
 func (in *Input) nextStep(c *statev1.Concern) string {
+	inSteps := in.live() && c.Variant == in.canary()
 	switch {
 	case c.Obstacle != "":
 		return "Dodona will not roll back, because " + c.Obstacle
-	case c.Tested && in.OwnGate && in.live() && c.Variant == in.canary():
+	case c.Tested && in.OwnGate && inSteps:
 		return "Users who try again get " + c.Control + ", and your own check decides about a rollback"
 	case c.Tested:
 		return "Users who try again get " + c.Control + ", and Dodona rolls back if it works"

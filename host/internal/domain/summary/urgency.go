@@ -26,7 +26,8 @@ func (in *Input) rank(f *finding) {
 func (in *Input) inOutage() bool {
 	mostFail := in.Recent.Bad >= minOutageFailures && in.Recent.Value() >= outageRate
 	widespread := in.allConcerns(func(c *statev1.Concern) bool {
-		return failsUsers(c) && c.Symptom == classify.Failure.String() && (c.Shared || c.Subject == "")
+		hasServerErrors := failsUsers(c) && c.Symptom == classify.Failure.String()
+		return hasServerErrors && (c.Shared || c.Subject == "")
 	})
 	unexplained := in.Replaced != nil && len(in.allConcerns(continues)) == 0
 	isKnown := len(widespread) > 0 || unexplained || in.waitsForSharedFault()
@@ -37,5 +38,6 @@ func (in *Input) waitsForSharedFault() bool { return in.live() && in.Rollout.Get
 
 // failsUsers excludes slow responses, changed JSON fields, and whatever has a likely harmless cause.
 func failsUsers(c *statev1.Concern) bool {
-	return continues(c) && c.Kind == statev1.Concern_KIND_ROUTE && c.Symptom != classify.Slow.String() && c.Excuse == ""
+	isError := c.Kind == statev1.Concern_KIND_ROUTE && c.Symptom != classify.Slow.String()
+	return isError && continues(c) && c.Excuse == ""
 }
