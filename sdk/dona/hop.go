@@ -166,6 +166,7 @@ func (h *hop) nextAttempt(failed *attempt) (a *attempt, err error) {
 
 // pick decides into an empty Pick, and waits briefly for the first snapshot of a service.
 func (h *hop) pick(ctx context.Context, pick *Pick) error {
+	h.service.awaitGrace(ctx)
 	err := h.service.pickInto(ctx, &h.request, pick, h.visit)
 	if !errors.Is(err, ErrNoData) {
 		return err

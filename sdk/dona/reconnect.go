@@ -7,7 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/status"
 
 	"github.com/dodona-project/dodona/internal/backoff"
 	"github.com/dodona-project/dodona/sdk/internal/link"
@@ -95,8 +97,12 @@ func (r *reconnector) wait(ctx context.Context, failed *host, err error, delay t
 	waiting, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
 	var back *host
-	if hostFailure(err) && delay > shortWait { // a host that denied this request gets the full backoff
+	switch { // a host that denied only this request gets the full backoff
+	case delay <= shortWait:
+	case hostFailure(err):
 		back = r.awaitHost(waiting)
+	case status.Code(err) == codes.Unauthenticated: // any successful call shows that the client has a new identity
+		back = r.awaitSuccess(waiting)
 	}
 	if back == nil {
 		<-waiting.Done()
@@ -122,6 +128,16 @@ func (r *reconnector) otherConnected(than *host) bool {
 		}
 	}
 	return false
+}
+
+// awaitSuccess returns the first host that serves a call, or nil when ctx is done.
+func (r *reconnector) awaitSuccess(ctx context.Context) *host {
+	select {
+	case <-r.success.done:
+		return r.success.host
+	case <-ctx.Done():
+		return nil
+	}
 }
 
 // awaitHost returns the first host that serves a call or reconnects, or nil when ctx is done.

@@ -123,30 +123,33 @@ func (d *deployment) upWithRejecter(address string) *watchRejecter {
 	return rejecter
 }
 
-// Behind a load balancer, the connection stays ready throughout an outage.
+// Behind a load balancer, the connection stays ready throughout an outage. A revoked identity
+// is rejected until the client has a new one.
 func TestWatchResumesWhenACallSucceeds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := deploy(hostA)
-		h := d.upWithRejecter(hostA)
-		defer d.downAll()
-		client := slowClient(t, d, hostA)
-		defer closeClient(t, client)
-		svc := client.Service("checkout")
-		ready(t, svc)
-		time.Sleep(5 * time.Second)
-		h.code.Store(uint32(codes.Unavailable))
-		h.cutStreams()
-		after(t, 5*time.Minute, "the backoff is at its limit", func() bool { return h.rejected.Load() == 9 })
-		h.code.Store(uint32(codes.OK))
-		callFor(t, svc, 3*time.Second)
-		if st := svc.Status(); st.Stale {
-			t.Errorf("a report has reached the host, but the status is %+v", st)
-		}
-	})
+	for _, code := range []codes.Code{codes.Unavailable, codes.Unauthenticated} {
+		synctest.Test(t, func(t *testing.T) {
+			d := deploy(hostA)
+			h := d.upWithRejecter(hostA)
+			defer d.downAll()
+			client := slowClient(t, d, hostA)
+			defer closeClient(t, client)
+			svc := client.Service("checkout")
+			ready(t, svc)
+			time.Sleep(5 * time.Second)
+			h.code.Store(uint32(code))
+			h.cutStreams()
+			after(t, 5*time.Minute, "the backoff is at its limit", func() bool { return h.rejected.Load() == 9 })
+			h.code.Store(uint32(codes.OK))
+			callFor(t, svc, 3*time.Second)
+			if st := svc.Status(); st.Stale {
+				t.Errorf("%v: a report has reached the host, but the status is %+v", code, st)
+			}
+		})
+	}
 }
 
 func TestRejectedWatchKeepsItsBackoff(t *testing.T) {
-	for _, code := range []codes.Code{codes.Unavailable, codes.ResourceExhausted, codes.PermissionDenied} {
+	for _, code := range []codes.Code{codes.Unavailable, codes.ResourceExhausted, codes.PermissionDenied, codes.Unauthenticated} {
 		synctest.Test(t, func(t *testing.T) {
 			d := deploy(hostA)
 			h := d.upWithRejecter(hostA)

@@ -72,6 +72,7 @@ type state struct {
 type watchStatus struct {
 	staleSince time.Time // zero while a host confirms the snapshot
 	fromDisk   bool
+	graceEnds  time.Time // of a snapshot from disk; see diskGrace
 	host       string
 	problem    error
 	disk       error // why what was kept on disk is of no use
@@ -250,7 +251,20 @@ func (s *Service) Ready(ctx context.Context) error {
 	case <-s.client.ctx.Done():
 		return ErrClosed
 	}
-	grace := time.NewTimer(diskGrace)
+	s.awaitHost(ctx, diskGrace)
+	return nil
+}
+
+// awaitGrace makes the first requests prefer a host's snapshot too, as Ready does. The endpoints
+// on disk may have stopped long ago.
+func (s *Service) awaitGrace(ctx context.Context) {
+	if status := s.changed.Load(); status.fromDisk && time.Now().Before(status.graceEnds) {
+		s.awaitHost(ctx, time.Until(status.graceEnds))
+	}
+}
+
+func (s *Service) awaitHost(ctx context.Context, limit time.Duration) {
+	grace := time.NewTimer(limit)
 	defer grace.Stop()
 	select {
 	case <-s.fresh:
@@ -258,7 +272,6 @@ func (s *Service) Ready(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-s.client.ctx.Done():
 	}
-	return nil
 }
 
 // Changed returns a channel that is closed at the next change: a new snapshot, a change of

@@ -379,7 +379,7 @@ func (s *Service) load() error {
 	}
 	s.signer.SetKey(kept.Snapshot.Config().GetCookieKey())
 	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File}
-	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved})
+	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved, graceEnds: time.Now().Add(diskGrace)})
 	s.calls.Returns.Update(program)
 	s.useStale()
 	return nil

@@ -1,9 +1,7 @@
 package donagrpc
 
 import (
-	"context"
 	"errors"
-	"net"
 
 	"google.golang.org/grpc/credentials"
 
@@ -18,25 +16,15 @@ func mtlsBundle(service *dona.Service) credentials.Bundle {
 	if config == nil {
 		return nil
 	}
-	return bundle{clientCredentials{credentials.NewTLS(config), config.ServerName}}
+	return bundle{credentials.NewTLS(config)}
 }
 
-type bundle struct{ transport clientCredentials }
+type bundle struct {
+	transport credentials.TransportCredentials
+}
 
 func (b bundle) TransportCredentials() credentials.TransportCredentials { return b.transport }
 
 func (bundle) PerRPCCredentials() credentials.PerRPCCredentials { return nil }
 
 func (bundle) NewWithMode(string) (credentials.Bundle, error) { return nil, errors.ErrUnsupported }
-
-type clientCredentials struct {
-	credentials.TransportCredentials
-	service string
-}
-
-func (c clientCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := c.TransportCredentials.ClientHandshake(ctx, authority, raw)
-	return conn, info, mtls.Explain(err, c.service)
-}
-
-func (c clientCredentials) Clone() credentials.TransportCredentials { return c }

@@ -15,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/internal/unitheader"
 	"github.com/dodona-project/dodona/sdk/dona"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
+	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 )
 
 // picker decides calls over the connections as they were when it was made. The
@@ -148,6 +149,9 @@ func (p *picker) skipFailed(ctx context.Context, req dona.Request, pick *dona.Pi
 		}
 		if unavailable(err) && cause != nil {
 			p.reportExhaustion(ctx, h, cause)
+			if p.credentials != nil {
+				cause = mtls.Explain(cause, p.calls.Service)
+			}
 			// As text: a wrapped status would end calls that wait for readiness.
 			return fmt.Errorf("%w; last connection error: %s", err, cause.Error())
 		} else if err != nil {

@@ -41,13 +41,15 @@ type watcher struct {
 	config *serviceconfig.ParseResult
 	cancel context.CancelFunc
 	ended  chan struct{}
+
+	started bool // gRPC has been given a snapshot
 }
 
 func (w *watcher) run(ctx context.Context) {
 	defer close(w.ended)
 	for {
 		changed := w.route.service.Changed()
-		w.tell()
+		w.tell(ctx)
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -56,8 +58,14 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-func (w *watcher) tell() {
+func (w *watcher) tell(ctx context.Context) {
 	endpoints, err := w.route.service.Endpoints()
+	if err == nil && !w.started {
+		// A snapshot from disk may list endpoints that have stopped, so give a host its moment.
+		w.started = true
+		_ = w.route.service.Ready(ctx) // there is a snapshot either way
+		endpoints, err = w.route.service.Endpoints()
+	}
 	if err != nil {
 		// Before the first snapshot calls wait, until an attempt to get it failed.
 		if w.route.service.Status().Problem != nil {

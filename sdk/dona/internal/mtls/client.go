@@ -5,7 +5,6 @@ package mtls
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -63,10 +62,14 @@ func validSVID(source identity.Source) (*x509svid.SVID, error) {
 	return svid, nil
 }
 
-// Explain adds the cause to the error of a handshake with a plaintext server.
+// Explain adds the likely cause to the error of a connection. It uses the text, because gRPC drops the type.
 func Explain(err error, service string) error {
-	if errors.As(err, new(tls.RecordHeaderError)) {
+	switch {
+	case err == nil:
+	case strings.Contains(err.Error(), "does not look like a TLS handshake"):
 		return fmt.Errorf("this client requires mTLS, but an endpoint of %s serves only plaintext: %w", service, err)
+	case strings.Contains(err.Error(), "remote error: tls: bad certificate"):
+		return fmt.Errorf("an endpoint of %s has rejected this client's certificate, which may be revoked: %w", service, err)
 	}
 	return err
 }

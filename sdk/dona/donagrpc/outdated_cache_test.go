@@ -1,0 +1,76 @@
+package donagrpc_test
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/interop/grpc_testing"
+
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/dona"
+	"github.com/dodona-project/dodona/sdk/dona/donagrpc"
+	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
+)
+
+// restartWithOutdatedCache returns a client whose cache lists only an endpoint that has stopped.
+// The host, which is 20 ms away, lists new:80.
+func restartWithOutdatedCache(t *testing.T) (*donatest.Network, *dona.Client) {
+	at := func(address string) *donav1.ConfigSnapshot {
+		return &donav1.ConfigSnapshot{Endpoints: []*donav1.Endpoint{{Id: address, Address: address, Variant: "v1", LbWeight: 1}}}
+	}
+	cache := dona.WithCacheDir(t.TempDir())
+	n := donatest.NewNetwork(t, at("old:80"), cache)
+	if err := n.Client.Close(); err != nil {
+		t.Fatal(err)
+	}
+	n.Publish(at("new:80"))
+	client, err := dona.Dial(t.Context(), "host:1", cache, dona.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		time.Sleep(20 * time.Millisecond)
+		return n.Dial(ctx, address)
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = client.Close() })
+	service := client.Service("checkout")
+	synctest.Wait()
+	if !service.Status().FromDisk {
+		t.Fatal("the cache was not loaded")
+	}
+	return n, client
+}
+
+func TestFirstGRPCCallPrefersTheHostToTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, client := restartWithOutdatedCache(t)
+		server := grpc.NewServer()
+		grpc_testing.RegisterTestServiceServer(server, &instance{id: "new"})
+		listener := n.Listen("new:80")
+		go func() { _ = server.Serve(listener) }()
+		defer server.Stop()
+		if _, _, err := ask(t.Context(), connect(t, client, donagrpc.Config{}, grpc.WithContextDialer(n.Dial))); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestFirstHTTPCallPrefersTheHostToTheCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, client := restartWithOutdatedCache(t)
+		server := &http.Server{Handler: http.NotFoundHandler()}
+		listener := n.Listen("new:80")
+		go func() { _ = server.Serve(listener) }()
+		defer server.Close()
+		web := &http.Client{Transport: client.Transport(dona.TransportConfig{Base: n.Transport()})}
+		resp, err := web.Get("http://checkout/")
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+	})
+}
