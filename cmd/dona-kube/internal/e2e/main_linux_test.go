@@ -26,6 +26,8 @@ var (
 	skipReason string
 
 	unshareFlags = strings.Fields("--map-root-user --net --pid --mount-proc --kill-child")
+
+	replacement = flag.String("program", "", "absolute path of a dona-host or dona-kube, such as a released one, to run in place of the current one")
 )
 
 func TestMain(m *testing.M) {
@@ -67,12 +69,15 @@ func rerunIsolated() error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	for _, cmd := range []*exec.Cmd{
+	commands := []*exec.Cmd{
 		exec.Command("go", "-C", repository, "build", "-ldflags=-s -w", "-o", dir, "./cmd/dona", "./cmd/dona-host"),
 		exec.Command("go", "build", "-ldflags=-s -w", "-o", dir, "../.."),
 		exec.Command("go", "-C", dir, "mod", "download", gatewayAPI),
-		exec.Command("unshare", append(unshareFlags, os.Args...)...),
-	} {
+	}
+	if *replacement != "" {
+		commands = append(commands, exec.Command("cp", *replacement, dir))
+	}
+	for _, cmd := range append(commands, exec.Command("unshare", append(unshareFlags, os.Args...)...)) {
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "E2E_PROGRAMS="+dir), os.Stdout, os.Stderr
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%s: %w", cmd.Args[0], err)
