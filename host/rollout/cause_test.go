@@ -227,3 +227,28 @@ func TestCausesInRecordsOfOlderHosts(t *testing.T) {
 		wantCauses(r, "WITHDRAWN WITHDRAWN OTHER")
 	})
 }
+
+func TestWithdrawalOutlastsItsRollout(t *testing.T) {
+	for name, c := range map[string]struct {
+		reason     string
+		withdrawal bool
+		want       donav1.VariantStatus_Cause
+	}{
+		"withdrawal": {"no longer wanted", true, donav1.VariantStatus_CAUSE_WITHDRAWN},
+		"abort":      {"it broke after a later dona ship requested v3", false, donav1.VariantStatus_CAUSE_OTHER},
+	} {
+		withRig(t, name, func(r *rig) {
+			r.beginAutomatic("")
+			r.abortWith(c.reason, c.withdrawal)
+			r.up("v3", "eu")
+			for i := 0; i < 100 && r.canaryStatus().Rollout != nil; i++ {
+				r.start(request(func(req *donav1.StartRolloutRequest) { req.CanaryVariant, req.Retry = "v3", true }))
+				r.do("ABORT")
+				r.wait(1)
+			}
+			if v := r.canaryStatus(); v.Rollout != nil || v.Cause != c.want {
+				r.t.Errorf("got %v, want %s without a rollout", v, c.want)
+			}
+		})
+	}
+}

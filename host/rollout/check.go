@@ -219,7 +219,8 @@ func (q Query) judge(r Result, rollout string, step int, now time.Time) Check {
 			c.Detail += "; value " + number(v)
 		}
 	}
-	if noPages := q.Name == rehearsal.CheckName && c.HasValue && c.Value == 0; noPages && c.Verdict == Pass {
+	noPages := q.Name == rehearsal.CheckName && c.HasValue && c.Value == 0
+	if noPages && c.Verdict == Pass {
 		return c.because(donav1.AnalysisResult_CAUSE_NOTHING_COMPARED)
 	}
 	return c

@@ -71,7 +71,8 @@ func (s State) waitingFor(queries []Check, e Evidence) string {
 func (s State) awaitsHealth(e Evidence) bool {
 	_, short := s.capacityCheck(e)
 	_, incomplete := s.boundaryCheck(e)
-	return e.fleet.Starting > 0 && (e.Endpoints == 0 || short || incomplete)
+	lacksEndpoints := e.Endpoints == 0 || short || incomplete
+	return lacksEndpoints && e.fleet.Starting > 0
 }
 
 // waitingCause has the facts of waitingFor.

@@ -119,7 +119,8 @@ func (w workload) activity(status *donav1.VariantStatus) activity {
 	a := activity{waiting: true}
 	switch {
 	case status.State != donav1.VariantStatus_STATE_ROLLING_OUT:
-		if a.headline = notStarted; status.Cause != donav1.VariantStatus_CAUSE_QUEUED {
+		a.headline = notStarted
+		if status.Cause != donav1.VariantStatus_CAUSE_QUEUED {
 			a.headline = sentences(notStarted, strings.TrimPrefix(status.Reason, "waiting: "))
 		}
 	case r.GetAlarm() != "":

@@ -57,7 +57,8 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 			"; list more as full URLs in the rollout setting rehearse_paths, or follow a website's links with explore: links")
 	}
 	for _, warning := range r.GetTypedWarnings() {
-		switch text := clip(warning.Text); {
+		text := clip(warning.Text)
+		switch {
 		case isAboutRoute(warning), slices.Contains(r.GetSummary().GetDetails(), warning.Text):
 		case isTest(warning) && warning.Variant != w.replicaSets[0].variant(): // a part of an earlier incident
 		case warning.Kind == donav1.Alert_KIND_REHEARSAL_EMPTY && rehearsalOf(r).GetHasValue(): // reported above

@@ -152,7 +152,8 @@ func (n *Notifier) syncAlarms(tx store.Tx, active poll, resolve bool) error {
 func (n *Notifier) alarmEvent(change, key string, a *statev1.AnnouncedAlarm) *event {
 	id := fmt.Sprintf("a%s-%d", key, a.RaisedMs)
 	e := &event{ID: id + "-" + change, AlarmID: id, Type: "alarm." + change, Source: a.Source, Reason: a.Text, Actor: "host:" + n.o.HostID}
-	if e.Service = a.Service; a.Identity == "" { // an older host has stored it
+	e.Service = a.Service
+	if a.Identity == "" { // an older host has stored it
 		e.Service = oldtext.AlarmService(a.Text)
 	}
 	e.Summary = fmt.Sprintf("%s: %s alarm %s", cmp.Or(e.Service, "Dodona"), a.Source, change)
