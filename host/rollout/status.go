@@ -33,6 +33,10 @@ func (c *Controller) Status(tx store.ReadTx, service string) (*donav1.RolloutSta
 
 // statusOf accepts the current record or an ended one.
 func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
+	return c.summarizedStatus(tx, service, r, summary.Of)
+}
+
+func (c *Controller) summarizedStatus(tx store.ReadTx, service string, r *statev1.Rollout, summarize func(summary.Input) *donav1.ReleaseSummary) (*donav1.RolloutStatus, error) {
 	st, err := c.statusWithoutSummary(tx, service, r)
 	if err != nil {
 		return nil, err
@@ -45,7 +49,7 @@ func (c *Controller) statusOf(tx store.ReadTx, service string, r *statev1.Rollou
 		failing := &donav1.Alert{Kind: donav1.Alert_KIND_SUCCESSOR_FAILING, Text: in.SuccessorAlarm, Variant: in.Replaced.GetFailingSuccessor()}
 		st.TypedAlarms = append(st.TypedAlarms, failing)
 	}
-	st.Summary = summary.Of(in)
+	st.Summary = summarize(in)
 	return st, nil
 }
 

@@ -3,6 +3,7 @@ package rollout
 import (
 	"context"
 
+	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/internal/domain/variants"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -105,6 +106,10 @@ func (actions) CheckAccept(req *donav1.ControlRolloutRequest) error { return che
 
 func (a actions) StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
 	return a.statusOf(tx, service, r)
+}
+
+func (a actions) StatusForController(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error) {
+	return a.summarizedStatus(tx, service, r, summary.ForController)
 }
 
 func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.Return, breach variants.Breach) (_ *statev1.Rollout, err error) {

@@ -64,6 +64,8 @@ type Rollouts interface {
 	ResultsAfterPromotion(tx store.ReadTx, w afterpromotion.Watch) ([]afterpromotion.Result, error)
 	CheckAccept(req *donav1.ControlRolloutRequest) error
 	StatusOf(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error)
+	// StatusForController is StatusOf with the summary that the controller of a rolling update gets.
+	StatusForController(tx store.ReadTx, service string, r *statev1.Rollout) (*donav1.RolloutStatus, error)
 }
 
 // Manager has no state of its own. The functions that may be nil are described by the fields of

@@ -46,6 +46,11 @@ func (m *Manager) SyncedStatus(tx store.ReadTx, req *donav1.SyncVariantsRequest)
 		return nil, false, err
 	}
 	status.Rejected = control.rejected
+	if r := status.Rollout; r.GetId() == l.rollout.GetId() && len(r.GetSummary().GetDetails()) > 0 { // they may be about the stable variant
+		if status.Rollout, err = m.Rollouts.StatusForController(tx, req.Service, l.rollout); err != nil {
+			return nil, false, err
+		}
+	}
 	if err := m.addLaterWarnings(tx, l, req, status.Rollout); err != nil {
 		return nil, false, err
 	}
@@ -66,7 +71,7 @@ func (m *Manager) addLaterWarnings(tx store.ReadTx, l *lineup, req *donav1.SyncV
 	if !isPast || len(l.Suspicions.GetWarnings()) == 0 {
 		return nil
 	}
-	latest, err := m.Rollouts.StatusOf(tx, req.Service, l.rollout)
+	latest, err := m.Rollouts.StatusForController(tx, req.Service, l.rollout)
 	if err == nil && latest.GetSummary().GetVariant() == req.Stable.Name {
 		st.Warnings, st.Summary = l.Suspicions.GetWarnings(), latest.Summary
 		st.TypedWarnings, st.TypedAlarms = Suspected(l.VariantHistory), slices.DeleteFunc(latest.TypedAlarms, func(a *donav1.Alert) bool {
