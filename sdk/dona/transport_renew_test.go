@@ -70,7 +70,7 @@ func newLossyEndpoint(t *testing.T, caller string) *lossyEndpoint {
 	e := &lossyEndpoint{LossyListener: &donatest.LossyListener{Listener: l}, t: t, host: startHost(t), finish: make(chan struct{})}
 	server := &http.Server{Handler: e, Protocols: h2cTransport().Protocols}
 	server.Protocols.SetHTTP1(true)
-	go server.Serve(e)
+	go func() { _ = server.Serve(e) }()
 	t.Cleanup(func() { _ = server.Close() })
 
 	c := dial(t, e.host.address, dona.WithCaller("edge", "eu"))

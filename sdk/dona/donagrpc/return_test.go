@@ -32,7 +32,7 @@ func newLossyService(t *testing.T, endpoints ...*donav1.Endpoint) *lossyService 
 		i, l := &instance{id: e.Id}, &donatest.LossyListener{Listener: s.Listen(e.Address)}
 		server := grpc.NewServer()
 		grpc_testing.RegisterTestServiceServer(server, i)
-		go server.Serve(l)
+		go func() { _ = server.Serve(l) }()
 		t.Cleanup(server.Stop)
 		s.instances, s.listeners = append(s.instances, i), append(s.listeners, l)
 	}

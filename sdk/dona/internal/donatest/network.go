@@ -61,7 +61,7 @@ func NewNetwork(t *testing.T, s *donav1.ConfigSnapshot, opts ...dona.Option) *Ne
 	server := grpc.NewServer(grpc.MaxConcurrentStreams(250), grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
 	donav1.RegisterControlPlaneServer(server, n)
 	n.HostLink = &LossyListener{Listener: n.Listen("host:1")}
-	go server.Serve(n.HostLink)
+	go func() { _ = server.Serve(n.HostLink) }()
 	t.Cleanup(server.Stop)
 	var err error
 	if n.Client, err = dona.Dial(t.Context(), "host:1", append(opts, dona.WithDialer(n.Dial))...); err != nil {
