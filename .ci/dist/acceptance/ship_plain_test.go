@@ -106,6 +106,7 @@ func TestShipBriefly(t *testing.T) {
 	s.sh(t, endlessRollouts)
 	s.interruptRollout(t, "v2")
 	s.exits(t, 0, "dona ship web v1", "abort the rollout of")
+	s.sh(t, `dona status web --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["rollout"]["id"])' >old-rollout; dona status web --stable >v1-name`)
 	s.exits(t, 1, "dona rollout promote web --all")
 	s.exits(t, 0, "echo SHARED=edited >>/etc/dona/web.env; dona ship web v1", "nothing changed", "the edit of SHARED")
 	s.shows(t, "v1 - -")
@@ -119,6 +120,7 @@ func TestShipBriefly(t *testing.T) {
 		until grep -q 'start v3' /srv/web/.persist/uploads/work.log && grep -q 'wait for the worker' v3.log; do kill -0 $!; sleep 0.1; done
 		kill $(cat /srv/web/.persist/uploads/work.pid)
 		wait $!`)
+	s.exits(t, 1, "dona ship web --back=$(cat v1-name) --rollout $(cat old-rollout)", "no longer the newest rollout")
 	s.shows(t, "v3 - edited")
 	s.await(t, "v1\n$HOME; *\nv3\nstart v1\nend v1\nstart v3\n", "dona", "exec", "web", "--", "env", "-C", "uploads", "cat", "seed", "new", "migrated", "work.log")
 	s.exits(t, 1, "systemctl stop dona-proxy.socket dona-proxy; dona ship web v3", "through the proxy failed")

@@ -78,7 +78,7 @@ var flagGroups = map[string][]helpGroup{
 		{"Reports", "report markdown"},
 	},
 	"dona ship": {
-		{"Version", "image pull env-file apply-edits variant back"},
+		{"Version", "image pull env-file apply-edits variant back rollout"},
 		{"Release", "file before skip-checks no-fallback"},
 		{"Waiting", "exit-on-approval max-wait"},
 	},

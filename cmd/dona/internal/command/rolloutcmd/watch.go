@@ -19,7 +19,7 @@ import (
 type watcher struct {
 	*cliapp.App
 	exitOnApproval bool
-	adaptSummary   func(*donav1.ReleaseSummary) // may be nil
+	adaptSummary   func(*donav1.RolloutStatus) // may be nil
 	printed        render.Printed
 	hasLine        bool            // a pipe has received its first line
 	summarized     map[string]bool // by render.SummaryMark
@@ -87,8 +87,8 @@ func Watch(a *cliapp.App, c *cliapp.Conn, service, id string, stepDuration time.
 }
 
 // WatchVariant prints the progress of a variant until it has a result, and fails unless it was promoted.
-// adaptSummary edits each summary before it is printed as text.
-func WatchVariant(ctx context.Context, a *cliapp.App, service, variant string, exitOnApproval bool, adaptSummary func(*donav1.ReleaseSummary)) error {
+// adaptSummary edits the summary of each status before it is printed as text.
+func WatchVariant(ctx context.Context, a *cliapp.App, service, variant string, exitOnApproval bool, adaptSummary func(*donav1.RolloutStatus)) error {
 	return (&watcher{App: a, exitOnApproval: exitOnApproval, adaptSummary: adaptSummary}).watchVariant(ctx, service, variant)
 }
 

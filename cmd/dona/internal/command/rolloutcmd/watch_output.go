@@ -32,8 +32,8 @@ func (w *watcher) show(u update) error {
 	if w.JSON {
 		return w.PrintProto(u.message)
 	}
-	if summary := u.summarized.GetSummary(); summary != nil && w.adaptSummary != nil {
-		w.adaptSummary(summary)
+	if u.summarized.GetSummary() != nil && w.adaptSummary != nil {
+		w.adaptSummary(u.summarized)
 	}
 	if u.starting == "" || w.start.overdue {
 		return w.showText(u)

@@ -37,7 +37,9 @@ func (r *release) goBack(ctx context.Context) error {
 		return r.followFirstMachine(ctx)
 	}
 	r.note("roll back to " + r.name)
-	request := &donav1.ControlRolloutRequest{Action: donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO, Variant: r.name, Reason: "dona ship --back"}
+	request := &donav1.ControlRolloutRequest{
+		Action: donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO, Variant: r.name, RolloutId: r.rolloutID, Reason: "dona ship --back",
+	}
 	if err := r.control("rollback", request); err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ const (
 // Borrowed has the parts of other commands that dona ship uses.
 type Borrowed struct {
 	// Watch is dona rollout watch --variant.
-	Watch func(ctx context.Context, a *cliapp.App, service, variant string, exitOnApproval bool, adaptSummary func(*donav1.ReleaseSummary)) error
+	Watch func(ctx context.Context, a *cliapp.App, service, variant string, exitOnApproval bool, adaptSummary func(*donav1.RolloutStatus)) error
 	// PrepareApply checks a service file, and returns the function that applies it.
 	PrepareApply func(a *cliapp.App, c *cliapp.Conn, service, path string, exists bool) (apply func() error, err error)
 }
@@ -38,6 +38,7 @@ type Borrowed struct {
 type options struct {
 	service, source, image string
 	variant, back          string
+	rolloutID              string
 	envFile, serviceFile   string
 	before, skipChecks     string
 	pull, noFallback       bool
@@ -106,6 +107,7 @@ Exit codes: 0 it serves through the proxy, 1 it failed or was rolled back, 7 sup
 	f.BoolVar(&o.noFallback, "no-fallback", false, "after the promotion, send the old versions no request, and stop them")
 	f.StringVar(&o.back, "back", "", "roll back to the version `NAME`, or without a name to the previous one, and start it if it has stopped")
 	f.Lookup("back").NoOptDefVal = previous
+	f.StringVar(&o.rolloutID, "rollout", "", "with --back, fail unless this is the `ID` of the service's newest rollout")
 	f.BoolVar(&o.exitOnApproval, "exit-on-approval", false, "exit 8 when a step awaits approval")
 	f.DurationVar(&o.maxWait, "max-wait", 0, "exit 10 if there is no result this long after the version's start; the release continues (default: no limit)")
 	return cmd
@@ -156,6 +158,8 @@ func (o *options) checkCombination(flags *pflag.FlagSet) error {
 		return cliapp.Usagef("--back cannot be combined with a directory or an archive")
 	case o.back != "" && forward != "":
 		return cliapp.Usagef("--back cannot be combined with %s", forward)
+	case o.back == "" && o.rolloutID != "":
+		return cliapp.Usagef("--rollout requires --back")
 	case o.source != "" && o.image != "":
 		return cliapp.Usagef("specify either --image or %s; over SSH, a command or a reason requires two pairs of quotes", limits.Quote(o.source))
 	case o.source+o.image+o.envFile+o.back == "" && !o.applyEdits:
@@ -181,7 +185,7 @@ func (o *options) checkStdin(a *cliapp.App) error {
 
 // checkSite rejects the flags that do not suit the site or this machine.
 func (o *options) checkSite(site *ship.Site, flags *pflag.FlagSet) error {
-	hostFlag := firstSet(flags, "file", "skip-checks", "no-fallback", "exit-on-approval")
+	hostFlag := firstSet(flags, "file", "skip-checks", "no-fallback", "exit-on-approval", "rollout")
 	switch {
 	case o.image != "" && site.Engine == "":
 		return cliapp.Usagef("%s runs directories; to release images, first run: dona setup %[1]s --engine docker", o.service)

@@ -21,6 +21,7 @@ func TestRejectedCommandLines(t *testing.T) {
 		"--back=v1 build":              "cannot be combined",
 		"--back=../v1":                 "--back must be",
 		"--back --no-fallback":         "cannot be combined",
+		"- --rollout r1":               "requires --back",
 		"- --variant a/b":              "--variant must be",
 		"- --skip-checks --json":       "requires a reason",
 		"- --env-file -":               "only one of",

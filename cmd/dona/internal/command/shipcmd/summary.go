@@ -17,12 +17,14 @@ import (
 const maxActions = 2
 
 // adaptSummary replaces the host's actions with those for a user of dona ship.
-func (r *release) adaptSummary(summary *donav1.ReleaseSummary) {
+func (r *release) adaptSummary(st *donav1.RolloutStatus) {
+	summary := st.GetSummary()
 	if name := summary.GetStoppedPredecessor(); name != "" {
 		summary.Actions = slices.DeleteFunc(summary.Actions, func(a *donav1.ReleaseSummary_Action) bool {
 			return a.GetKind() == donav1.ReleaseSummary_Action_KIND_GO_BACK_AND_START
 		})
-		goBack := &donav1.ReleaseSummary_Action{Kind: donav1.ReleaseSummary_Action_KIND_GO_BACK, Label: "Go back to " + name, Variant: name}
+		label := "Go back to " + name + " from " + summary.GetVariant()
+		goBack := &donav1.ReleaseSummary_Action{Kind: donav1.ReleaseSummary_Action_KIND_GO_BACK, Label: label, Variant: name}
 		summary.Actions = slices.Insert(summary.Actions, 0, goBack)
 		summary.Actions = summary.Actions[:min(len(summary.Actions), maxActions)]
 	}
@@ -31,7 +33,7 @@ func (r *release) adaptSummary(summary *donav1.ReleaseSummary) {
 	for _, action := range summary.GetActions() {
 		switch kind := action.GetKind(); {
 		case kind == donav1.ReleaseSummary_Action_KIND_GO_BACK: // also starts that version, and checks the site
-			action.Command = fmt.Sprintf("dona ship %s --back=%s", r.service, action.GetVariant())
+			action.Command = fmt.Sprintf("dona ship %s --back=%s --rollout %s", r.service, action.GetVariant(), st.GetId())
 		case kind == donav1.ReleaseSummary_Action_KIND_TRY_AGAIN:
 			action.Label = "Allow " + action.GetVariant() + ", then ship it again"
 		case kind == donav1.ReleaseSummary_Action_KIND_ACCEPT && rejected:
@@ -78,7 +80,7 @@ func (r *release) repeatSummary(st *donav1.RolloutStatus) error {
 	if r.app.JSON || st.GetSummary() == nil {
 		return nil
 	}
-	r.adaptSummary(st.GetSummary())
+	r.adaptSummary(st)
 	if style := r.app.Style(); style.Leads(st) {
 		return r.app.PrintLines(append(style.Summary(st), "")...)
 	}

@@ -24,18 +24,18 @@ func TestActionsSuitShip(t *testing.T) {
 		env     map[string]string
 		want    string
 	}{
-		"warning": {goBack + accept, nil, "Go back: dona ship web --back=v1|Accept: dona rollout accept web|"},
-		"stopped": {`stopped_predecessor: "v1" ` + accept + retry, nil, "Go back to v1: dona ship web --back=v1|Accept: dona rollout accept web|"},
-		"stopped, with an action": {`stopped_predecessor: "v1" actions {kind: KIND_GO_BACK_AND_START variant: "v1"} ` + accept, nil,
-			"Go back to v1: dona ship web --back=v1|Accept: dona rollout accept web|"},
+		"warning": {goBack + accept, nil, "Go back: dona ship web --back=v1 --rollout r1|Accept: dona rollout accept web|"},
+		"stopped": {`variant: "v2" stopped_predecessor: "v1" ` + accept + retry, nil, "Go back to v1 from v2: dona ship web --back=v1 --rollout r1|Accept: dona rollout accept web|"},
+		"stopped, with an action": {`variant: "v2" stopped_predecessor: "v1" actions {kind: KIND_GO_BACK_AND_START variant: "v1"} ` + accept, nil,
+			"Go back to v1 from v2: dona ship web --back=v1 --rollout r1|Accept: dona rollout accept web|"},
 		"rolled back": {"level: LEVEL_FAILED " + accept + retry, nil,
 			"If it is intended, accept it and ship again: dona rollout accept web|Allow v2, then ship it again: dona rollout lift web v2|"},
-		"ssh":         {goBack, map[string]string{"SSH_CONNECTION": public + "22"}, `Go back: ssh root@203.0.113.7 "dona ship web --back=v1"|`},
-		"ssh, a port": {goBack, map[string]string{"SSH_CONNECTION": public + "2222"}, `Go back: ssh root@203.0.113.7 -p 2222 "dona ship web --back=v1"|`},
+		"ssh":         {goBack, map[string]string{"SSH_CONNECTION": public + "22"}, `Go back: ssh root@203.0.113.7 "dona ship web --back=v1 --rollout r1"|`},
+		"ssh, a port": {goBack, map[string]string{"SSH_CONNECTION": public + "2222"}, `Go back: ssh root@203.0.113.7 -p 2222 "dona ship web --back=v1 --rollout r1"|`},
 		"ssh, a login": {goBack, map[string]string{"SSH_CONNECTION": public + "22", "SSH_TTY": "/dev/pts/0"},
-			"Go back: dona ship web --back=v1|"},
+			"Go back: dona ship web --back=v1 --rollout r1|"},
 		"ssh, behind NAT": {goBack, map[string]string{"SSH_CONNECTION": "198.51.100.1 50000 10.0.0.7 22"},
-			"Go back: dona ship web --back=v1| Run these commands on the server, as root."},
+			"Go back: dona ship web --back=v1 --rollout r1| Run these commands on the server, as root."},
 	} {
 		summary := &donav1.ReleaseSummary{}
 		if err := prototext.Unmarshal([]byte(c.summary), summary); err != nil {
@@ -43,7 +43,7 @@ func TestActionsSuitShip(t *testing.T) {
 		}
 		var r release
 		r.app, r.service = cliapp.New(nil, io.Discard, io.Discard, func(name string) string { return c.env[name] }), "web"
-		r.adaptSummary(summary)
+		r.adaptSummary(&donav1.RolloutStatus{Id: "r1", Summary: summary})
 		var got string
 		for _, action := range summary.GetActions() {
 			got += action.GetLabel() + ": " + action.GetCommand() + "|"
