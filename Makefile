@@ -266,6 +266,9 @@ ERRCHECK_SINCE := 97fc0726270bc3f5eb94086b25cf68e7b26ab569
 # lint-conditions applies to the lines that were added or changed after this commit.
 CONDITIONS_SINCE := 9ab8ac8a73581b1d6e481f3c5205b37ef8f54cbc
 
+# Above its default limit, git takes the files that have moved since those commits for new ones.
+lint lint-conditions: export GIT_CONFIG_PARAMETERS := 'diff.renameLimit=100000'
+
 .PHONY: lint-conditions
 lint-conditions: ## check changed Go lines for long conditions and untested side effects in headers
 	$(GO) -C .ci/tools run ./conditions '$(CURDIR)' $(CONDITIONS_SINCE)
