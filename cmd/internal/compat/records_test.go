@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
 	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -121,6 +122,7 @@ func (d *deployment) newerRecords() map[string]proto.Message {
 			d.t.Errorf("the summary of a rollout of %s is %v", r.Status.CanaryVariant, summary)
 		}
 		r.Status.Summary = nil
+		r.Status = oldtexttest.Untyped(r.Status) // and hosts after 0.8.0 its causes
 	}
 	return map[string]proto.Message{
 		"service file":             &donav1.ExportReply{Content: flagsSection.ReplaceAllString(d.exportShop(), "")},
