@@ -78,15 +78,9 @@ func listMisplaced(tx store.Tx, service, id string, misplaced bool) error {
 	return tx.IndexDelete(misplacedIndex, service+"/"+id)
 }
 
-// Misplaced returns the reasons for which up to limit endpoints get no traffic because of their
-// addresses, each with its service.
-func (p *Plane) Misplaced(tx store.ReadTx, limit int) (reasons []string, err error) {
-	alarms, err := p.MisplacedAlarms(tx, limit)
-	return alarm.Texts(alarms), err
-}
-
-// MisplacedAlarms returns Misplaced with its facts, for the rest of the host.
-func (p *Plane) MisplacedAlarms(tx store.ReadTx, limit int) (alarms []alarm.Alarm, err error) {
+// Misplaced returns an alarm for each of up to limit endpoints that get no traffic because of their
+// addresses.
+func (p *Plane) Misplaced(tx store.ReadTx, limit int) (alarms []alarm.Alarm, err error) {
 	table, err := loadRegions(tx)
 	if err != nil || !table.HasNetworks() {
 		return nil, err

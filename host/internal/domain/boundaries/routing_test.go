@@ -209,7 +209,7 @@ func TestNetworksCheckEndpoints(t *testing.T) {
 		const reason = "endpoint after gets no traffic: it declares region eu-west, but its address 10.3.0.3:80 is in the networks of us-east"
 		c.view(func(tx store.ReadTx) error {
 			alarms, err := c.plane.Misplaced(tx, 10)
-			if len(alarms) != 3 || !strings.HasPrefix(alarms[0], "service pay: "+reason) {
+			if len(alarms) != 3 || !strings.HasPrefix(alarms[0].Text, "service pay: "+reason) {
 				c.t.Errorf("alarms: %q", alarms)
 			}
 			return err

@@ -40,7 +40,7 @@ func (o Options) followRegions(ctx context.Context) error {
 			if table, err = regions.Load(tx); err != nil {
 				return err
 			}
-			alarms, err = o.Plane.MisplacedAlarms(tx, maxMisplaced)
+			alarms, err = o.Plane.Misplaced(tx, maxMisplaced)
 			return err
 		}); err != nil {
 			continue
