@@ -194,7 +194,8 @@ func (m *Manager) follow(tx store.Tx, actor, service, stable, canary string) err
 // serving in proportion to its endpoints. note is appended to the recorded reason.
 func (m *Manager) moveTraffic(tx store.Tx, actor string, l *lineup, to, note string) error {
 	from := l.serving
-	switch spec := l.rollout.GetSpec(); {
+	spec := l.rollout.GetSpec()
+	switch {
 	case l.rollingOut():
 		from = []string{spec.StableVariant, spec.CanaryVariant}
 	case len(from) == 0 && !l.template.GetAuto(): // every endpoint serves
