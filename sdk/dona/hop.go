@@ -160,20 +160,25 @@ func (h *hop) nextAttempt(failed *attempt) (a *attempt, err error) {
 		a.pick, err = h.pickPreview(a.req.Context())
 		return a, err
 	}
-	a.pick, err = h.service.failover(a.req.Context(), h.request, failed.pick.Decision, h.attempts == maxAttempts-1)
+	ctx, isLast := a.req.Context(), h.attempts == maxAttempts-1
+	a.pick, err = h.service.failover(ctx, h.request, failed.pick.Decision, isLast)
+	if err != nil && h.service.awaitGrace(ctx) {
+		a.pick, err = h.service.failover(ctx, h.request, failed.pick.Decision, isLast)
+	}
 	return a, err
 }
 
 // pick decides into an empty Pick, and waits briefly for the first snapshot of a service.
 func (h *hop) pick(ctx context.Context, pick *Pick) error {
-	h.service.awaitGrace(ctx)
-	err := h.service.pickInto(ctx, &h.request, pick, h.visit)
-	if !errors.Is(err, ErrNoData) {
+	switch err := h.service.pickInto(ctx, &h.request, pick, h.visit); {
+	case errors.Is(err, ErrNoData):
+		if err := h.awaitSnapshot(ctx); err != nil {
+			return err
+		}
+	case err == nil, !h.service.awaitGrace(ctx):
 		return err
 	}
-	if err := h.awaitSnapshot(ctx); err != nil {
-		return err
-	}
+	*pick = Pick{}
 	return h.service.pickInto(ctx, &h.request, pick, h.visit)
 }
 

@@ -255,12 +255,15 @@ func (s *Service) Ready(ctx context.Context) error {
 	return nil
 }
 
-// awaitGrace makes the first requests prefer a host's snapshot too, as Ready does. The endpoints
-// on disk may have stopped long ago.
-func (s *Service) awaitGrace(ctx context.Context) {
-	if status := s.changed.Load(); status.fromDisk && time.Now().Before(status.graceEnds) {
-		s.awaitHost(ctx, time.Until(status.graceEnds))
+// awaitGrace is for a request that has found no working endpoint in a snapshot that was just loaded
+// from disk. It waits for a host as Ready does, and reports whether that snapshot has been replaced.
+func (s *Service) awaitGrace(ctx context.Context) bool {
+	status := s.changed.Load()
+	if !status.fromDisk || !time.Now().Before(status.graceEnds) {
+		return false
 	}
+	s.awaitHost(ctx, time.Until(status.graceEnds))
+	return !s.changed.Load().fromDisk
 }
 
 func (s *Service) awaitHost(ctx context.Context, limit time.Duration) {

@@ -17,8 +17,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
-// restartWithOutdatedCache returns a client whose cache lists only an endpoint that has stopped.
-// The host, which is 20 ms away, lists new:80.
+// restartWithOutdatedCache returns a client whose cache lists only old:80. The host, which is 20 ms away,
+// lists only new:80.
 func restartWithOutdatedCache(t *testing.T) (*donatest.Network, *dona.Client) {
 	at := func(address string) *donav1.ConfigSnapshot {
 		return &donav1.ConfigSnapshot{Endpoints: []*donav1.Endpoint{{Id: address, Address: address, Variant: "v1", LbWeight: 1}}}
@@ -45,7 +45,7 @@ func restartWithOutdatedCache(t *testing.T) (*donatest.Network, *dona.Client) {
 	return n, client
 }
 
-func TestFirstGRPCCallPrefersTheHostToTheCache(t *testing.T) {
+func TestFirstGRPCCallOutlastsAnOutdatedCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, client := restartWithOutdatedCache(t)
 		server := grpc.NewServer()
@@ -59,7 +59,7 @@ func TestFirstGRPCCallPrefersTheHostToTheCache(t *testing.T) {
 	})
 }
 
-func TestFirstHTTPCallPrefersTheHostToTheCache(t *testing.T) {
+func TestFirstHTTPCallOutlastsAnOutdatedCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, client := restartWithOutdatedCache(t)
 		server := &http.Server{Handler: http.NotFoundHandler()}
@@ -72,5 +72,21 @@ func TestFirstHTTPCallPrefersTheHostToTheCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = resp.Body.Close()
+	})
+}
+
+func TestFirstCallDoesNotWaitForAHostIfTheCacheWorks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, client := restartWithOutdatedCache(t)
+		server := grpc.NewServer()
+		grpc_testing.RegisterTestServiceServer(server, &instance{id: "old"})
+		listener := n.Listen("old:80")
+		go func() { _ = server.Serve(listener) }()
+		defer server.Stop()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		if _, _, err := ask(ctx, connect(t, client, donagrpc.Config{}, grpc.WithContextDialer(n.Dial))); err != nil {
+			t.Error(err)
+		}
 	})
 }

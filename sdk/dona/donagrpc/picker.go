@@ -76,7 +76,11 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		}
 		// Every connected endpoint was tried, so allow one to be tried again.
 	}
-	return p.pick(info, req, &h)
+	result, err := p.pick(info, req, &h)
+	if p.provisional && unavailable(err) {
+		return result, balancer.ErrNoSubConnAvailable // another picker follows
+	}
+	return result, err
 }
 
 func (p *picker) pick(info balancer.PickInfo, req dona.Request, h *history) (balancer.PickResult, error) {

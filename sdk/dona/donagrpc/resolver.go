@@ -29,6 +29,9 @@ type found struct {
 	endpoints []dona.Endpoint   // including the last resorts
 	refused   map[string]func() // of the last resorts, by endpoint ID
 	stale     bool              // the client is not in sync with any host
+
+	// provisional means that the endpoints are from disk, and a host may be about to replace them.
+	provisional bool
 }
 
 type foundKey struct{}
@@ -42,14 +45,18 @@ type watcher struct {
 	cancel context.CancelFunc
 	ended  chan struct{}
 
-	started bool // gRPC has been given a snapshot
+	waited bool // a host has had its moment to replace a snapshot from disk
 }
 
 func (w *watcher) run(ctx context.Context) {
 	defer close(w.ended)
 	for {
 		changed := w.route.service.Changed()
-		w.tell(ctx)
+		if w.tell() {
+			_ = w.route.service.Ready(ctx) // waits briefly for a host; there is a snapshot either way
+			w.waited = true
+			continue
+		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -58,29 +65,25 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-func (w *watcher) tell(ctx context.Context) {
+// tell reports whether it has published provisional endpoints.
+func (w *watcher) tell() (provisional bool) {
 	endpoints, err := w.route.service.Endpoints()
-	if err == nil && !w.started {
-		// A snapshot from disk may list endpoints that have stopped, so give a host its moment.
-		w.started = true
-		_ = w.route.service.Ready(ctx) // there is a snapshot either way
-		endpoints, err = w.route.service.Endpoints()
-	}
 	if err != nil {
 		// Before the first snapshot calls wait, until an attempt to get it failed.
 		if w.route.service.Status().Problem != nil {
 			w.cc.ReportError(err)
 		}
-		return
+		return false
 	}
 	refused := map[string]func(){}
 	for _, r := range flight.LastResorts(w.route.service) {
 		endpoints, refused[r.Endpoint.ID] = append(endpoints, r.Endpoint), r.Refused
 	}
+	provisional = w.route.service.Status().FromDisk && !w.waited
 	state := resolver.State{
 		Endpoints:     make([]resolver.Endpoint, 0, len(endpoints)),
 		ServiceConfig: w.config,
-		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused, w.route.service.Status().Stale}),
+		Attributes:    attributes.New(foundKey{}, &found{w.route, endpoints, refused, w.route.service.Status().Stale, provisional}),
 	}
 	seen := make(map[string]bool, len(endpoints))
 	for i := range endpoints {
@@ -92,6 +95,7 @@ func (w *watcher) tell(ctx context.Context) {
 	// What the balancer makes of it is asked again at the next change: there is
 	// nothing to resolve anew.
 	_ = w.cc.UpdateState(state)
+	return provisional
 }
 
 // ResolveNow does nothing: the host pushes what changes.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
@@ -36,30 +35,38 @@ var (
 // same trust domain.
 func ClientConfig(source identity.Source, service string) *tls.Config {
 	config := tlsconfig.MTLSClientConfig(source, source, func(peer spiffeid.ID, _ [][]*x509.Certificate) error {
-		own, err := validSVID(source)
+		own, err := ownID(source)
 		if err != nil {
 			return fmt.Errorf("%w: %w", flight.ErrNoIdentity, err)
 		}
-		want := own.ID.TrustDomain().IDString() + workloadPrefix + service
+		want := own.TrustDomain().IDString() + workloadPrefix + service
 		if peer.String() != want {
 			return fmt.Errorf("the endpoint's identity is %s, expected %s", peer, want)
 		}
 		return nil
 	})
 	config.ServerName = service
+	present := config.GetClientCertificate
+	// An endpoint that requests no certificate keeps working after the SVID has expired.
+	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if err := checkSVID(source); err != nil {
+			return nil, fmt.Errorf("%w: %w", flight.ErrNoIdentity, err)
+		}
+		return present(request)
+	}
 	return config
 }
 
-// validSVID rejects an expired SVID, because the peer's alert would not explain the failure.
-func validSVID(source identity.Source) (*x509svid.SVID, error) {
+// checkSVID rejects an expired SVID, because the peer's alert would not explain the failure.
+func checkSVID(source identity.Source) error {
 	svid, err := source.GetX509SVID()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if expiry := svid.Certificates[0].NotAfter; !time.Now().Before(expiry) {
-		return nil, fmt.Errorf("the SVID of %s expired at %s", svid.ID, expiry.UTC().Format(time.RFC3339))
+		return fmt.Errorf("the SVID of %s expired at %s", svid.ID, expiry.UTC().Format(time.RFC3339))
 	}
-	return svid, nil
+	return nil
 }
 
 // Explain adds the likely cause to the error of a connection. It uses the text, because gRPC drops the type.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -94,6 +95,17 @@ func TestAnExpiredCallerDoesNotBlameTheEndpoint(t *testing.T) {
 			return reported
 		})
 	})
+}
+
+func TestAnExpiredCallerReachesAnEndpointThatRequestsNoCertificate(t *testing.T) {
+	w := newWorld(t, http1Protocol)
+	listener := tls.NewListener(w.listen(), tlsconfig.TLSServerConfig(w.ca.Source("/svc/pay")))
+	w.serveHTTP(nil, listener, nil)
+	w.register("pay", listener.Addr().String())
+	source := w.renewable("/svc/orders")
+	orders := w.callerWith(source, dona.WithMTLS())
+	source.current.Store(w.ca.Issue("/svc/orders", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }))
+	orders.expect("caller= ")
 }
 
 type opaqueTransport struct{ http.RoundTripper }

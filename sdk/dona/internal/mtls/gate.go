@@ -95,7 +95,7 @@ func NewGate(source identity.Source, log *slog.Logger) (*Gate, error) {
 	}, nil
 }
 
-// ownID also works for an SVID that has expired, so that a server can start during an outage of the hosts.
+// ownID also works for an SVID that has expired, as it can during an outage of the hosts.
 func ownID(source identity.Source) (spiffeid.ID, error) {
 	switch source := source.(type) {
 	case *identity.Rotating:
