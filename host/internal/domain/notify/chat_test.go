@@ -144,3 +144,15 @@ func TestOutageAlarmAlwaysHasItsLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestMarkdownTextStaysText(t *testing.T) {
+	for text, want := range map[string]string{
+		"GET /pkg/__init__.html": `GET /pkg/\_\_init\_\_.html`,
+		"max_error of my_app":    "max_error of my_app",
+		"`a` *b* ~~c~~":          "\\`a\\` \\*b\\* \\~\\~c\\~\\~",
+	} {
+		if got := markdownText(text); got != want {
+			t.Errorf("%s: got %s, want %s", text, got, want)
+		}
+	}
+}

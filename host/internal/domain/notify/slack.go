@@ -3,6 +3,7 @@ package notify
 import (
 	"cmp"
 	"encoding/json"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -49,6 +50,7 @@ func slackMessage(e *event) ([]byte, error) {
 	footer := e.Timestamp.Format(time.RFC3339) + " · " + e.Actor + " · " + e.ID
 	if e.Release != nil && e.Source == "" && !headlineIsTheRollback(e) { // it may be about something more urgent
 		footer = e.Summary + " · " + footer
+		paragraphs = append(paragraphs, markdownText(e.Summary))
 	}
 	context := []slackObject{slackPlain(footer)}
 	if e.URL != "" {
@@ -74,10 +76,19 @@ func (r *releaseInfo) symbol() string {
 	return levelSymbols[r.Level]
 }
 
-// markdownText also disarms a text, because Mattermost finds mentions and links in any message.
-func markdownText(text string) string { return disarm.Replace(slackEscaper.Replace(text)) }
+// markup matches what Markdown would interpret within a line. An underscore inside a word is no markup.
+var markup = regexp.MustCompile("[*~`\\\\]|\\b_+|_+\\b")
 
-// releaseParagraphs omits a command that would not work after markdownText.
+func markdownText(text string) string {
+	return markup.ReplaceAllStringFunc(inert(text), func(marks string) string {
+		return `\` + strings.Join(strings.Split(marks, ""), `\`)
+	})
+}
+
+// inert also disarms a text, because Mattermost finds mentions and links in any message.
+func inert(text string) string { return disarm.Replace(slackEscaper.Replace(text)) }
+
+// releaseParagraphs omits a command that would not work once it is inert.
 func releaseParagraphs(r *releaseInfo) (paragraphs []string) {
 	for _, e := range r.Evidence {
 		paragraphs = append(paragraphs, "- "+markdownText(strings.TrimSuffix(e.Label+": "+e.Text+"; "+e.OldText, "; ")))
@@ -86,7 +97,7 @@ func releaseParagraphs(r *releaseInfo) (paragraphs []string) {
 		paragraphs = append(paragraphs, markdownText(r.Now))
 	}
 	for _, a := range r.Actions {
-		if len(a.Command) <= maxSlackCommand && markdownText(a.Command) == a.Command {
+		if len(a.Command) <= maxSlackCommand && inert(a.Command) == a.Command {
 			paragraphs = append(paragraphs, markdownText(a.Label)+":\n```\n"+a.Command+"\n```")
 		}
 	}

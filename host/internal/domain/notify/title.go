@@ -16,7 +16,7 @@ var alarmTitles = map[string]string{
 	"identity":        "the CA or an identity needs attention",
 	"kubernetes":      "Kubernetes authentication needs attention",
 	"last_resort":     "the intended version has no eligible instance",
-	"notify":          "a receiver does not get its notifications",
+	"notify":          "a receiver of notifications needs attention",
 	outageSource:      "almost all requests fail",
 	"plugins":         "a plugin needs attention",
 	"pool":            "a routing has no usable proxy",
