@@ -60,8 +60,8 @@ func (c *Controller) incidentOf(tx store.ReadTx, service string, texts []string)
 	return summary.IncidentOf(in, texts), err
 }
 
-// summaryOfTransition describes a record that is being written. For a rollback, it reads nothing, so that
-// nothing can delay or fail that.
+// summaryOfTransition describes a record that is being written. It ignores an unreadable history, so
+// that this cannot fail a rollback.
 func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1.Rollout, f verdict.Fleet) *donav1.ReleaseSummary {
 	s := d.Next
 	st := &donav1.RolloutStatus{
@@ -81,9 +81,12 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 		in.Exception, in.Boundaries = s.Plan.Stable, f.WithoutCanary
 	}
 	withdraws := d.Event == Rollback || d.Event == WasAborted || s.deferred != 0
-	if !withdraws && c.variants.Records != nil {
+	if c.variants.Records != nil {
 		in.OwnGate = c.gateReplaced()
 		if history, err := c.variants.Records.VariantHistory(tx, st.Service); err == nil {
+			if withdraws {
+				history = &statev1.VariantHistory{Suspicions: variants.TroubleOfStable(history, r.Spec)}
+			}
 			in.History = history
 			addWarnings(st, variants.Suspected(history)...)
 		}

@@ -29,7 +29,7 @@ func TestCommandsWarnAboutCustomSteps(t *testing.T) {
 }
 
 func TestCommandsPrintARolloutsWarningOnce(t *testing.T) {
-	s := newSandbox(t, "curl")
+	s := newSandbox(t, "curl", "jq")
 	s.startMTLSHost("web")
 	page := systest.Serve(s, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte("<html></html>")) // the client may have left
@@ -51,7 +51,7 @@ func TestCommandsPrintARolloutsWarningOnce(t *testing.T) {
 	for _, command := range []string{
 		"dona status web",
 		"dona rollout status web",
-		"dona rollout status web --json",
+		"dona rollout status web --json | jq 'del(.typed_warnings)'", // which has the same texts with their kinds
 	} {
 		if out := s.sh("%s", command); strings.Count(out, warning) != 1 {
 			t.Errorf("%s must warn once, but prints:\n%s", command, out)

@@ -126,7 +126,7 @@ func (s *summarySite) attempt(o offer) (output string, err error) {
 	out, err := s.command(o.Command).CombinedOutput()
 	after := s.inUse()
 	for _, variant := range before {
-		if !slices.Contains(after, variant) && !slices.Contains(strings.Fields(o.Label), variant) {
+		if !slices.Contains(after, variant) && !slices.Contains(strings.Fields(strings.ReplaceAll(o.Label, ",", "")), variant) {
 			s.Fatalf("%q has removed %s: %s\n%s", o.Label, variant, o.Command, out)
 		}
 	}
@@ -180,6 +180,24 @@ func TestNotificationGoesBack(t *testing.T) {
 	s.take(s.awaitHeadline("v2 was rolled back on request").union(s.notified("v2 was rolled back on request")))
 }
 
+func TestGoingBackDuringAFixNamesIt(t *testing.T) {
+	s, _, _ := newSiteWithBrokenSave(t)
+	s.submit("/save", 1)
+	s.release("v3", nil)
+	s.take(s.notified("v3 has passed this step").labelled("Go back to v1 from v2, and cancel v3"))
+	s.expectServing("v1")
+}
+
+func TestCancelledFixStillOffersTheWayBack(t *testing.T) {
+	s, _, _ := newSiteWithBrokenSave(t)
+	s.submit("/save", 1)
+	s.release("v3", nil)
+	s.awaitHeadline("v3 has passed this step")
+	s.sh("dona rollout abort web")
+	s.take(s.notified("the release of v3 was cancelled; " + saveFails).labelled("Go back to v1 from v2"))
+	s.expectServing("v1")
+}
+
 func TestNoActionRemovesAFix(t *testing.T) {
 	s, onScreen, inChat := newSiteWithBrokenSave(t)
 	warning := onScreen.union(inChat)
@@ -190,7 +208,7 @@ func TestNoActionRemovesAFix(t *testing.T) {
 	s.release("v3", nil)
 	approval := s.awaitHeadline("v3 has passed this step.*" + stillFails).union(s.notified("v3 has passed this step"))
 	s.takeLate(old)
-	s.take(approval.labelled("Cancel the release of v3"))
+	s.sh("dona rollout abort web")
 	cancelled := s.awaitHeadline("the release of v3 was cancelled" + stillFails).union(s.notified("the release of v3 was cancelled"))
 	s.take(cancelled.labelled("Details"))
 	old = slices.Concat(old, approval, cancelled)
@@ -201,7 +219,8 @@ func TestNoActionRemovesAFix(t *testing.T) {
 	s.takeLate(old)
 	s.submit("/save", 1)
 	s.take(approval.labelled("Approve"))
-	s.takeLate(old.union(s.awaitHeadline("v4 is being released.*" + stillFails)))
+	releasing := s.awaitHeadline("v4 is being released.*" + stillFails)
+	s.takeLate(old)
 	s.sh("dona rollout pause web")
 	paused := s.awaitHeadline("an operator has paused the release of v4" + stillFails)
 	s.take(paused.labelled("Resume"))
@@ -209,7 +228,8 @@ func TestNoActionRemovesAFix(t *testing.T) {
 	s.sh("dona rollout promote web --all")
 	promotion := s.notified("v4 is live, but an operator skipped its checks; it replaces v2, on which POST .* failed")
 	s.take(promotion.union(s.awaitHeadline("v4 is live")))
-	s.takeLate(slices.Concat(old, warning, approval, paused))
+	namesTheFix := func(o offer) bool { return strings.HasSuffix(o.Label, "and cancel v4") }
+	s.takeLate(slices.DeleteFunc(slices.Concat(old, warning, approval, releasing, paused), namesTheFix))
 	s.expectServing("v4")
 	if got := s.inUse(); !slices.Equal(got, []string{"v4"}) {
 		t.Errorf("%v are in use", got)
@@ -244,6 +264,10 @@ func TestAllowingARolledBackVersionRemovesNoFix(t *testing.T) {
 			s.sh("dona rollout promote web --all")
 			s.takeLate(old)
 			s.awaitHeadline("v3 is live")
+			s.expectServing("v3")
+
+			s.release("v4", nil)
+			s.take(s.awaitHeadline("v4 has passed this step").labelled("Cancel the release of v4"))
 			s.expectServing("v3")
 		})
 	}

@@ -42,6 +42,9 @@ func (in *Input) offerWayBack(f *finding, predecessor string) {
 	default:
 		back.Kind, back.Label = donav1.ReleaseSummary_Action_KIND_GO_BACK, "Go back to "+predecessor+" from "+f.variant
 	}
+	if in.live() && f.variant != in.canary() {
+		back.Label += ", and cancel " + in.canary()
+	}
 	f.actions = append(f.actions, back)
 }
 

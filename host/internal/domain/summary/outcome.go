@@ -169,6 +169,9 @@ func (in *Input) describeFallback(f *finding) {
 
 // cause returns the rollout's own reason for a rollback or an abort.
 func (in *Input) cause() *evidence {
+	if in.Rollout.ByOperator { // those are a person's own words
+		return &evidence{Label: "Cause", Text: in.Rollout.Reason}
+	}
 	reason := withoutAdvice(in.Rollout.Reason)
 	for _, c := range in.Status.Analysis {
 		if detail, found := strings.CutPrefix(reason, c.Name+": "); found {

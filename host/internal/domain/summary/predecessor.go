@@ -54,13 +54,21 @@ func (in *Input) addPredecessor(f, inherited *finding) {
 	if f.variant != inherited.variant {
 		f.headline += "; " + inherited.headline
 	}
-	f.level = max(f.level, inherited.level)
+	hasOwnTrouble := f.level > notice
+	if inherited.level > f.level { // a script must not take it for the level of the new version
+		f.level, f.variant = inherited.level, inherited.variant
+	}
 	f.attention, f.failing = f.attention || inherited.attention, f.failing || inherited.failing
-	switch {
-	case !in.live(): // the predecessor is all that serves
+	if !in.live() { // the predecessor is all that serves
 		f.now, f.stopped = inherited.now, inherited.stopped
 		f.actions = slices.Concat(slices.DeleteFunc(slices.Clone(inherited.actions), isNoWayBack), f.actions)
-	case inherited.testedOn != "": // its own way back is not offered, because that would end this release
+		return
+	}
+	if !hasOwnTrouble { // the release's own next step comes first
+		f.actions = slices.Concat(f.actions[:min(len(f.actions), 1)], offered(inherited.actions))
+		f.stopped = inherited.stopped
+	}
+	if inherited.testedOn != "" {
 		f.now = append(slices.Clone(f.now), "Dodona may still go back to "+inherited.testedOn+", which ends this release")
 	}
 }

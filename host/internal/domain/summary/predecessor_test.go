@@ -23,19 +23,21 @@ func labels(s *donav1.ReleaseSummary) string {
 	return strings.Join(all, "; ")
 }
 
+const pastTheFix = "Go back to v1 from v2, and cancel v3"
+
 func TestNewestReleaseLeads(t *testing.T) {
 	for _, c := range []struct {
-		state             donav1.RolloutStatus_State
-		level             donav1.ReleaseSummary_Level
-		headline, actions string
+		state                      donav1.RolloutStatus_State
+		level                      donav1.ReleaseSummary_Level
+		variant, headline, actions string
 	}{
-		{progressing, warning, "v3 is being released, with no fault so far; POST /save fails on v2 for 4 users", ""},
-		{donav1.RolloutStatus_STATE_PAUSED, warning, "an operator has paused the release of v3; POST /save fails on v2 for 4 users", "Resume; Cancel the release of v3"},
-		{promoted, ok, "v3 is live, and replaces v2, on which POST /save failed", "Details"},
-		{rolledBack, failed, "v3 was rolled back; POST /save fails on v2 for 4 users", "Go back to v1 from v2; Details"},
+		{progressing, warning, "v2", "v3 is being released, with no fault so far; POST /save fails on v2 for 4 users", pastTheFix + "; Accept as intended"},
+		{donav1.RolloutStatus_STATE_PAUSED, warning, "v2", "an operator has paused the release of v3; POST /save fails on v2 for 4 users", "Resume; " + pastTheFix},
+		{promoted, ok, "v3", "v3 is live, and replaces v2, on which POST /save failed", "Details"},
+		{rolledBack, failed, "v3", "v3 was rolled back; POST /save fails on v2 for 4 users", "Go back to v1 from v2; Details"},
 	} {
 		s := Of(releaseOfFix(c.state))
-		leads := s.Variant == "v3" && s.Headline == c.headline && labels(s) == c.actions
+		leads := s.Variant == c.variant && s.Headline == c.headline && labels(s) == c.actions
 		isRanked := s.Level == c.level && s.UsersFailing == (c.state != promoted)
 		if !leads || !isRanked || !strings.Contains(s.String(), "v2: 9 of 10 requests failed") {
 			t.Errorf("%s: got %v", c.state, s)
@@ -56,10 +58,10 @@ func TestPredecessorDoesNotHideAFaultOfTheFix(t *testing.T) {
 	}
 }
 
-func TestAlarmAboutThePredecessorOffersNoWayPastTheFix(t *testing.T) {
+func TestAlarmAboutThePredecessorNamesTheFixThatItsActionEnds(t *testing.T) {
 	in := releaseOfFix(progressing)
 	incident := IncidentOf(in, in.Status.Warnings)
-	if s := incident.Summary; s.Variant != "v3" || len(s.Actions) > 0 || incident.Headline() != "POST /save fails on v2 for 4 users" {
+	if s := incident.Summary; s.Variant != "v2" || s.Actions[0].Label != pastTheFix || incident.Headline() != "POST /save fails on v2 for 4 users" {
 		t.Errorf("got %q with %v", incident.Headline(), s)
 	}
 }
@@ -86,6 +88,15 @@ func TestFixNamesTheCheckThatItsPredecessorFailed(t *testing.T) {
 	breach := in.History.Suspicions.Concerns[0]
 	breach.Kind, breach.Subject = statev1.Concern_KIND_CHECK_BREACHED, "orders"
 	if got := Of(in).Headline; got != `v3 is live, and replaces v2, on which the check "orders" failed` {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestOperatorsReasonIsComplete(t *testing.T) {
+	const reason = "rolled back by an operator (wrong prices; reported by support; do not retry)"
+	in := release(rolledBack, reason)
+	in.Rollout.ByOperator = true
+	if got := Of(in).Evidence[0].Text; got != reason {
 		t.Errorf("got %s", got)
 	}
 }

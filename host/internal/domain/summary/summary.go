@@ -119,7 +119,7 @@ func Of(in Input) *donav1.ReleaseSummary {
 func (in *Input) render(lead *finding, all []*finding, inherited *finding) *donav1.ReleaseSummary {
 	f := *lead
 	f.evidence = slices.Clone(lead.evidence)
-	f.actions = slices.DeleteFunc(slices.Clone(lead.actions), func(a *action) bool { return a == nil })
+	f.actions = offered(lead.actions)
 	for _, other := range all {
 		f.attention, f.failing = f.attention || other.attention, f.failing || other.failing
 		if other != lead && other.secondary && other.variant == lead.variant {
@@ -135,6 +135,11 @@ func (in *Input) render(lead *finding, all []*finding, inherited *finding) *dona
 		Evidence: f.evidence, Actions: f.actions[:min(len(f.actions), maxActions)], StoppedPredecessor: f.stopped,
 		Stage: in.stage(), MinSecondsLeft: uint32(in.StepsLeft.Seconds()), Details: in.details(),
 	}, f.now)
+}
+
+// offered returns a copy without the actions that could not be built.
+func offered(actions []*action) []*action {
+	return slices.DeleteFunc(slices.Clone(actions), func(a *action) bool { return a == nil })
 }
 
 // details returns the warnings and alarms that the findings stand for.

@@ -97,6 +97,14 @@ func routeClause(c *statev1.Concern, predicate string) string {
 	return clause(cmp.Or(c.Subject, cmp.Or(c.Routes...)), predicate)
 }
 
+// mergedRoutes names the routes of a concern about the whole service, at the end of a headline.
+func mergedRoutes(c *statev1.Concern) string {
+	if c.Subject != "" || len(c.Routes) == 0 {
+		return ""
+	}
+	return ": " + c.Routes[0] + andOthers(len(c.Routes), "route")
+}
+
 func forUsers(c *statev1.Concern) string {
 	if c.Clients == 0 {
 		return ""
@@ -119,12 +127,11 @@ func routeEvidence(c *statev1.Concern) *evidence {
 	}
 	symptom := classify.ParseSymptom(c.Symptom)
 	predicate := ofRequests(classify.Predicate(symptom, c.Code))
-	noun := "request"
-	if c.Sampled {
-		noun = "sampled request"
-	}
-	e.Text = fmt.Sprintf("%s: %d of %s %s", c.Variant, c.Failed, count(c.Failed+c.Worked+c.OtherErrors, noun), predicate)
+	e.Text = fmt.Sprintf("%s: %d of %s %s", c.Variant, c.Failed, count(c.Failed+c.Worked+c.OtherErrors, "request"), predicate)
 	e.Text += andOtherErrors(c.OtherErrors)
+	if c.Sampled {
+		e.Text += ", in a sample"
+	}
 	onControl, didLikewise := c.ControlFailed+c.ControlWorked+c.ControlOtherErrors, "failed"
 	if symptom == classify.Slow {
 		didLikewise = "were slow or failed"
@@ -159,7 +166,7 @@ func (in *Input) worseRoutes() *finding {
 	}
 	worst := routes[0]
 	f := in.aboutRoutes(warning, routes)
-	f.headline = routeClause(worst, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes)
+	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes) + mergedRoutes(worst)
 	f.attention = true
 	f.now = append(f.now, in.nextStep(worst))
 	if worst.Tested {
@@ -193,7 +200,7 @@ func (in *Input) sharedFaults() *finding {
 	}
 	worst := routes[0]
 	f := in.aboutRoutes(notice, routes)
-	f.headline = routeClause(worst, verbOf(symptomOf(worst)).present) + " on both versions" + forUsers(worst) + alsoRoutes(routes)
+	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on both versions" + forUsers(worst) + alsoRoutes(routes) + mergedRoutes(worst)
 	advice := sharedAdvice
 	if mayBeLogout := worst.Symptom == classify.Denied.String() || worst.Symptom == classify.Redirect.String(); mayBeLogout {
 		advice = "The release is the cause only if it has logged users out, so check that both versions share their sessions"
@@ -212,7 +219,7 @@ func (in *Input) excusedRoutes() *finding {
 	}
 	worst := routes[0]
 	f := in.aboutRoutes(notice, routes)
-	f.headline = routeClause(worst, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes)
+	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes) + mergedRoutes(worst)
 	f.minor = true
 	f.now = append(f.now, worst.Excuse, "Dodona keeps watching")
 	f.actions = []*action{in.acceptRoute(worst)}
@@ -232,7 +239,7 @@ func (in *Input) endedFailures() *finding {
 	if worst.Shared {
 		where = " on both versions"
 	}
-	f.headline = f.past + where + " until " + clock(worst.EndedUnix)
+	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).past) + where + " until " + clock(worst.EndedUnix) + mergedRoutes(worst)
 	if worst.Recovered {
 		f.now = append(f.now, "Requests have worked since")
 	} else {
@@ -285,6 +292,13 @@ func (in *Input) failingSuccessor() *finding {
 func (in *Input) outage() *finding {
 	o := in.Outage
 	routes := in.concerns(continues)
+	if o == nil && len(routes) == 0 && in.inOutage() {
+		result := fmt.Sprintf("%d of %s failed", in.Recent.Bad, count(in.Recent.Total, "request"))
+		return &finding{
+			level: failed, variant: in.current(), headline: "most requests fail on both versions", attention: true,
+			evidence: []*evidence{{Label: "Last minute", Text: result}}, now: []string{in.serving(), sharedAdvice},
+		}
+	}
 	hasOwnFault := slices.ContainsFunc(routes, func(c *statev1.Concern) bool { return !c.Shared })
 	if o == nil || hasOwnFault {
 		return nil

@@ -1,6 +1,8 @@
 package summary
 
 import (
+	"slices"
+
 	"github.com/dodona-project/dodona/internal/classify"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -17,21 +19,28 @@ func (in *Input) rank(f *finding) {
 	if in.inOutage() {
 		f.level, f.failing = failed, true
 	}
-	f.failing = f.failing || in.waitsForSharedFault() && in.Recent.Bad > 0
+	f.failing = f.failing || in.Outage != nil || in.waitsForSharedFault() && in.Recent.Bad > 0
 	f.attention = f.attention || f.failing
 }
 
 // inOutage reports whether no version works for most requests. The alarm of the callers' tracker requires
 // nine failures in ten, so it comes and goes at about that rate. The level must not.
 func (in *Input) inOutage() bool {
+	if in.blamesOneVersion() { // which is a warning, with a way back
+		return false
+	}
 	mostFail := in.Recent.Bad >= minOutageFailures && in.Recent.Value() >= outageRate
-	widespread := in.allConcerns(func(c *statev1.Concern) bool {
-		hasServerErrors := failsUsers(c) && c.Symptom == classify.Failure.String()
-		return hasServerErrors && (c.Shared || c.Subject == "")
+	shared := in.allConcerns(func(c *statev1.Concern) bool {
+		return failsUsers(c) && c.Shared && c.Symptom == classify.Failure.String()
 	})
-	unexplained := in.Replaced != nil && len(in.allConcerns(continues)) == 0
-	isKnown := len(widespread) > 0 || unexplained || in.waitsForSharedFault()
-	return in.Outage != nil || mostFail && isKnown
+	isShared := len(shared) > 0 || in.waitsForSharedFault()
+	return in.Outage != nil || mostFail && isShared
+}
+
+func (in *Input) blamesOneVersion() bool {
+	routes := in.allConcerns(continues)
+	hasOwnFault := slices.ContainsFunc(routes, func(c *statev1.Concern) bool { return !c.Shared })
+	return hasOwnFault || in.Replaced != nil && len(routes) == 0
 }
 
 func (in *Input) waitsForSharedFault() bool { return in.live() && in.Rollout.GetSharedFault() }

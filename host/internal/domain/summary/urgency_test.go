@@ -56,6 +56,26 @@ func TestOutageHasOneLevel(t *testing.T) {
 	}
 }
 
+// Scripts go back on a warning, and failed would mean that no version works.
+func TestOutageOfOneVersionIsAWarning(t *testing.T) {
+	successor := release(promoted, "")
+	successor.Replaced = &statev1.VariantRecord{Variant: "v1", FailingSuccessor: "v2"}
+	for _, in := range []Input{release(promoted, "", failingRoute("")), successor} {
+		in.Outage, in.Recent = &donav1.Outage{Requests: 100, Failed: 100}, tally.Rate{Bad: 100, Total: 100}
+		if s := Of(in); s.Level != warning || !s.UsersFailing || s.Actions[0].Kind != donav1.ReleaseSummary_Action_KIND_GO_BACK {
+			t.Errorf("got %v", s)
+		}
+	}
+}
+
+func TestSharedOutageWithoutARouteHasItsOwnHeadline(t *testing.T) {
+	in := release(progressing, "")
+	in.Rollout.SharedFault, in.Recent = true, tally.Rate{Bad: 80, Total: 100}
+	if s := Of(in); s.Level != failed || s.Headline != "most requests fail on both versions" {
+		t.Errorf("got %v", s)
+	}
+}
+
 func TestHeadlineNamesTheSymptomOfASuccessor(t *testing.T) {
 	for _, c := range []struct{ symptom, name, want string }{
 		{"", "", "v2 is failing requests"},

@@ -180,3 +180,16 @@ func (m *Manager) suspectedIn(tx store.ReadTx, service string, r *statev1.Rollou
 	}
 	return warnings, nil
 }
+
+// TroubleOfStable returns the warnings that a rollout's withdrawal does not end: those about the
+// variant that gets the traffic back, from its own release.
+func TroubleOfStable(h *statev1.VariantHistory, spec *donav1.StartRolloutRequest) *statev1.Suspicions {
+	kept := &statev1.Suspicions{}
+	for _, c := range h.GetSuspicions().GetConcerns() {
+		if c.Variant == spec.GetStableVariant() && c.Control != spec.GetCanaryVariant() {
+			kept.Concerns = append(kept.Concerns, c)
+			kept.Warnings = append(kept.Warnings, c.Warning)
+		}
+	}
+	return kept
+}

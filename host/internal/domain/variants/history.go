@@ -160,8 +160,12 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 	err := m.editVariants(tx, spec.GetService(), func(h history) {
 		stable := h.keep(spec.GetStableVariant())
 		canary := h.choose(spec.GetCanaryVariant())
-		if outcome != noOutcome && comparison.Selected(spec) {
+		switch {
+		case outcome == noOutcome, !comparison.Selected(spec):
+		case outcome == promoted, outcome == superseded:
 			h.endTests(outcome == promoted)
+		default:
+			h.Suspicions = TroubleOfStable(h.VariantHistory, spec) // this also ends the tests
 		}
 		if outcome == promoted {
 			h.GateReplaced = end.GateReplaced && comparison.Selected(spec)

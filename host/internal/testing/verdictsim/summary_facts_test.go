@@ -1,7 +1,6 @@
 package verdictsim
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"regexp"
@@ -35,8 +34,9 @@ func TestFixLeadsItsSummary(t *testing.T) {
 			if s.promotionStands() {
 				return false
 			}
-			namesBoth := current.Variant == "v3" && strings.HasSuffix(current.Headline, "fails on v2 for 4 users")
-			if !namesBoth || !current.UsersFailing || strings.Contains(fmt.Sprint(current.Actions), "--to v1") {
+			namesBoth := strings.Contains(current.Headline, "v3") && strings.HasSuffix(current.Headline, "fails on v2 for 4 users")
+			namesTheFix := current.Actions[0].Label == "Go back to v1 from v2, and cancel v3"
+			if !namesBoth || !current.UsersFailing || !namesTheFix {
 				t.Fatalf("during the steps: %v", current)
 			}
 			return true
@@ -85,7 +85,7 @@ func TestFailingWritesPromiseNoRollbackWithoutABake(t *testing.T) {
 	manyForms().run(t, func(t *testing.T, s *simulation) {
 		s.awaitPromotion(canary)
 		s.release.respond = func(x *exchange) { x.failIf(x.method == http.MethodPost && x.variant == canary) }
-		s.awaitSummary(10*time.Minute, `warning: POST \S+ and 4 other routes fail on v2`)
+		s.awaitSummary(10*time.Minute, `warning: requests fail on v2.*: POST \S+ and 4 other routes`)
 		s.sendTraffic(5*time.Minute, func() bool {
 			if current := s.summary(); current.Level > donav1.ReleaseSummary_LEVEL_NOTICE && !strings.Contains(current.Now, "requires the bake setting") {
 				t.Fatalf("got %v", current)
@@ -107,7 +107,7 @@ func TestCountsIncludeEveryFailedRequest(t *testing.T) {
 				time.Sleep(3 * time.Second)
 			}
 			// A log admits three of the four requests in the first second.
-			if got := s.awaitSummary(0, savesFail).Evidence[0].Text; got != "v2: 6 of 8 sampled requests failed (500), and 2 had another error" {
+			if got := s.awaitSummary(0, savesFail).Evidence[0].Text; got != "v2: 6 of 8 requests failed (500), and 2 had another error, in a sample" {
 				t.Errorf("got %s", got)
 			}
 		})
@@ -143,5 +143,20 @@ func TestSharedOutageKeepsItsLevel(t *testing.T) {
 			return true
 		})
 		s.expectNotified("rollout.promote ok, alarm.raised failed")
+	})
+}
+
+func TestCancelledFixIsAnnouncedWithTheRemainingFault(t *testing.T) {
+	teamSite(t, withAutomaticReleases, func(t *testing.T, s *simulation) {
+		s.warnAboutSaves()
+		s.setHealthy("v3", true)
+		s.awaitSummary(time.Minute, "warning: .*v3")
+		request := &donav1.ControlRolloutRequest{Service: web, Action: donav1.ControlRolloutRequest_ACTION_ABORT}
+		status, err := s.rollouts.Control(t.Context(), "test", request)
+		must(t, err)
+		all := s.notifications()
+		if last := all[len(all)-1]; last.Release.Headline != status.Summary.Headline || !strings.Contains(last.String(), "--to v1") {
+			t.Errorf("got %s, but the status has %v", last, status.Summary)
+		}
 	})
 }

@@ -24,6 +24,9 @@ func (r *release) adaptSummary(st *donav1.RolloutStatus) {
 			return a.GetKind() == donav1.ReleaseSummary_Action_KIND_GO_BACK_AND_START
 		})
 		label := "Go back to " + name + " from " + summary.GetVariant()
+		if inProgress(st) && st.GetCanaryVariant() != summary.GetVariant() {
+			label += ", and cancel " + st.GetCanaryVariant()
+		}
 		goBack := &donav1.ReleaseSummary_Action{Kind: donav1.ReleaseSummary_Action_KIND_GO_BACK, Label: label, Variant: name}
 		summary.Actions = slices.Insert(summary.Actions, 0, goBack)
 		summary.Actions = summary.Actions[:min(len(summary.Actions), maxActions)]

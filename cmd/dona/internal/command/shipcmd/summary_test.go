@@ -43,7 +43,7 @@ func TestActionsSuitShip(t *testing.T) {
 		}
 		var r release
 		r.app, r.service = cliapp.New(nil, io.Discard, io.Discard, func(name string) string { return c.env[name] }), "web"
-		r.adaptSummary(&donav1.RolloutStatus{Id: "r1", Summary: summary})
+		r.adaptSummary(&donav1.RolloutStatus{Id: "r1", CanaryVariant: "v2", Summary: summary})
 		var got string
 		for _, action := range summary.GetActions() {
 			got += action.GetLabel() + ": " + action.GetCommand() + "|"
