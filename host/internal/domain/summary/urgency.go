@@ -19,7 +19,8 @@ func (in *Input) rank(f *finding) {
 	if in.inOutage() {
 		f.level, f.failing = failed, true
 	}
-	f.failing = f.failing || in.Outage != nil || in.waitsForSharedFault() && in.Recent.Bad > 0
+	failsOnBoth := in.waitsForSharedFault() && in.Recent.Bad > 0
+	f.failing = f.failing || in.Outage != nil || failsOnBoth
 	f.attention = f.attention || f.failing
 }
 
