@@ -38,7 +38,7 @@ type sampledCall struct {
 	Sample
 }
 
-// Sampled is Outcome for a call with a sample. If the batch is full or in use, the call is
+// Sampled is Outcome for a call with a sample. If the batch is full, the call is
 // reported without the sample.
 func (r *Reporter) Sampled(p *decide.Program, endpoint int32, o Outcome, s Sample) {
 	added := r.addSample(sampledCall{Sample: s, callKey: callKey{
@@ -50,10 +50,10 @@ func (r *Reporter) Sampled(p *decide.Program, endpoint int32, o Outcome, s Sampl
 	}
 }
 
+// addSample waits for the batch, which is only ever locked for work in memory. Few calls have a
+// sample, and the request's own decision may have woken the goroutine that has the lock.
 func (r *Reporter) addSample(call sampledCall) bool {
-	if !r.mu.TryLock() {
-		return false
-	}
+	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.next
 	if len(g.samples) == maxSamples || g.callItems() > maxCalls/2 {
