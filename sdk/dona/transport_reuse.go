@@ -105,15 +105,22 @@ func (p *reusePolicy) RoundTrip(req *http.Request) (resp *http.Response, err err
 		return p.single.RoundTrip(req)
 	}
 	if err != nil {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if body, _ := req.Body.(*upload); req.Context().Err() == nil && body.failure() == nil && !invalidRequest(err) {
-			e.trial = &reuseTrial{} // another server may have taken the address
-		} else if due != nil {
-			due.next = due.next.Add(-trialInterval) // the caller failed, so the trial is still due
-		}
+		p.noteFailure(req, err, e, due)
 	}
 	return resp, err
+}
+
+// noteFailure updates an endpoint's trial. In RoundTrip, its defer would enlarge a frame that every waiting request has.
+func (p *reusePolicy) noteFailure(req *http.Request, err error, e *endpointPools, due *reuseTrial) {
+	body, _ := req.Body.(*upload)
+	endpointFailed := req.Context().Err() == nil && body.failure() == nil && !invalidRequest(err)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if endpointFailed {
+		e.trial = &reuseTrial{} // another server may have taken the address
+	} else if due != nil {
+		due.next = due.next.Add(-trialInterval) // the caller failed, so the trial is still due
+	}
 }
 
 // state returns an endpoint's pools, its trial if the caller must run it, and whether it has passed one.
