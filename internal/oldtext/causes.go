@@ -128,8 +128,12 @@ func completeRollout(r *donav1.RolloutStatus) {
 	case pending && strings.Contains(r.Reason, "not healthy yet: "):
 		r.Cause = donav1.RolloutStatus_CAUSE_STARTING
 	default:
-		r.Cause, r.BreachedCheck = RolloutCause(deferral.ReplaceAllString(r.Reason, ""), r.Analysis)
+		// A reason without a known cause adds nothing to the status, or to its JSON.
+		if cause, check := RolloutCause(deferral.ReplaceAllString(r.Reason, ""), r.Analysis); cause != donav1.RolloutStatus_CAUSE_OTHER {
+			r.Cause, r.BreachedCheck = cause, check
+		}
 	}
+	r.TypedWarnings = nil // the status may pass here again
 	for _, text := range r.Warnings {
 		r.TypedWarnings = append(r.TypedWarnings, Warning(text))
 	}

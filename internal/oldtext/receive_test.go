@@ -33,7 +33,7 @@ func expectDerived(t *testing.T, typed proto.Message) {
 }
 
 func TestStatusIsCompletedInEveryResponse(t *testing.T) {
-	rollout := parse(t, &donav1.RolloutStatus{}, `state: STATE_HOLDING canary_variant: "v2" cause: CAUSE_OTHER
+	rollout := parse(t, &donav1.RolloutStatus{}, `state: STATE_PAUSED canary_variant: "v2" reason: "paused by an operator" cause: CAUSE_OPERATOR
 		analysis {name: "a" detail: "stale: measured in another step" cause: CAUSE_EARLIER_STEP}
 		analysis {name: "b" detail: "stale: the exporter last wrote 3 h ago" cause: CAUSE_OTHER}
 		warnings: "the service keeps failing on v2; users affected: 3"

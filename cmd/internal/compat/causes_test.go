@@ -61,7 +61,7 @@ func expectAlertsOfNotes(t *testing.T, reader string, r *donav1.RolloutStatus) {
 		got = append(got, fmt.Sprintf("%s %s %q %s", a.Kind, a.Variant, a.Route, a.GoBack))
 	}
 	for _, want := range []string{`KIND_ROUTE_FAILING v2 "POST /notes" v1`, `KIND_UNCAUGHT_ERROR v2 "" v1`} {
-		if !slices.Contains(got, want) || r.GetCause() != donav1.RolloutStatus_CAUSE_OTHER {
+		if !slices.Contains(got, want) || r.GetCause() > donav1.RolloutStatus_CAUSE_OTHER {
 			t.Errorf("the %s gets %s and %q, want %q", reader, r.GetCause(), got, want)
 		}
 	}
