@@ -170,7 +170,9 @@ func (s *Screen) erase(z size) []byte {
 		rows = min(total, z.blockRows())
 		b.scrolled = firstRows(all, z.columns, total-rows)
 	}
-	return fmt.Appendf(nil, "\x1b[%dA%s", rows, eraseFromRow)
+	// Programs that read a recorded terminal find each redraw by a move up and eraseBelow. Once the
+	// rows are blank, that pair gives tmux nothing to copy.
+	return fmt.Appendf(nil, "\x1b[%[1]dA%[2]s\x1b[%[1]dB\x1b[%[1]dA%[3]s", rows, eraseFromRow, eraseBelow)
 }
 
 func (s *Screen) write(out []byte, lines []string, suffix string) error {
