@@ -170,6 +170,9 @@ func Screen(output string) string {
 		} else if rows, isUp := strings.CutSuffix(code[2:], "A"); isUp {
 			up, _ := strconv.Atoi(rows) // the default is 1
 			erased = max(up, 1) + 1
+		} else if rows, isDown := strings.CutSuffix(code[2:], "B"); isDown {
+			down, _ := strconv.Atoi(rows) // the default is 1
+			screen += strings.Repeat("\n", max(down, 1))
 		}
 		lines := strings.SplitAfter(screen, "\n")
 		screen = strings.Join(lines[:max(0, len(lines)-erased)], "") + texts[i+1]
