@@ -413,6 +413,55 @@ func (Proxy_Protocol) EnumDescriptor() ([]byte, []int) {
 	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{12, 0}
 }
 
+type Outcome_Request int32
+
+const (
+	Outcome_REQUEST_UNSPECIFIED Outcome_Request = 0 // not the end of a request
+	Outcome_REQUEST_SERVED      Outcome_Request = 1
+	Outcome_REQUEST_FAILED      Outcome_Request = 2 // the access log has an error
+)
+
+// Enum value maps for Outcome_Request.
+var (
+	Outcome_Request_name = map[int32]string{
+		0: "REQUEST_UNSPECIFIED",
+		1: "REQUEST_SERVED",
+		2: "REQUEST_FAILED",
+	}
+	Outcome_Request_value = map[string]int32{
+		"REQUEST_UNSPECIFIED": 0,
+		"REQUEST_SERVED":      1,
+		"REQUEST_FAILED":      2,
+	}
+)
+
+func (x Outcome_Request) Enum() *Outcome_Request {
+	p := new(Outcome_Request)
+	*p = x
+	return p
+}
+
+func (x Outcome_Request) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Outcome_Request) Descriptor() protoreflect.EnumDescriptor {
+	return file_controlplane_v1_controlplane_proto_enumTypes[7].Descriptor()
+}
+
+func (Outcome_Request) Type() protoreflect.EnumType {
+	return &file_controlplane_v1_controlplane_proto_enumTypes[7]
+}
+
+func (x Outcome_Request) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Outcome_Request.Descriptor instead.
+func (Outcome_Request) EnumDescriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 0}
+}
+
 // The conclusion of the worker's outlier detection.
 type Outcome_Verdict int32
 
@@ -421,7 +470,7 @@ const (
 	Outcome_VERDICT_INCONCLUSIVE Outcome_Verdict = 1 // the target may be at fault
 	Outcome_VERDICT_PROXY        Outcome_Verdict = 2 // the proxy is at fault, but is not ejected
 	Outcome_VERDICT_EJECTED      Outcome_Verdict = 3
-	Outcome_VERDICT_BANNED       Outcome_Verdict = 4 // for this routing only
+	Outcome_VERDICT_BANNED       Outcome_Verdict = 4 // for this routing only, or less: see site_ban and client_ban
 	Outcome_VERDICT_RESTORED     Outcome_Verdict = 5 // a trial request through an ejected proxy succeeded
 )
 
@@ -456,11 +505,11 @@ func (x Outcome_Verdict) String() string {
 }
 
 func (Outcome_Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[7].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[8].Descriptor()
 }
 
 func (Outcome_Verdict) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[7]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[8]
 }
 
 func (x Outcome_Verdict) Number() protoreflect.EnumNumber {
@@ -469,7 +518,7 @@ func (x Outcome_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Verdict.Descriptor instead.
 func (Outcome_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 1}
 }
 
 type Outcome_Stage int32
@@ -511,11 +560,11 @@ func (x Outcome_Stage) String() string {
 }
 
 func (Outcome_Stage) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[8].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[9].Descriptor()
 }
 
 func (Outcome_Stage) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[8]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[9]
 }
 
 func (x Outcome_Stage) Number() protoreflect.EnumNumber {
@@ -524,7 +573,7 @@ func (x Outcome_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Stage.Descriptor instead.
 func (Outcome_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 1}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{21, 2}
 }
 
 type HealthObservation_Result int32
@@ -563,11 +612,11 @@ func (x HealthObservation_Result) String() string {
 }
 
 func (HealthObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[9].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[10].Descriptor()
 }
 
 func (HealthObservation_Result) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[9]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[10]
 }
 
 func (x HealthObservation_Result) Number() protoreflect.EnumNumber {
@@ -627,11 +676,11 @@ func (x ProxyStatus_State) String() string {
 }
 
 func (ProxyStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[10].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[11].Descriptor()
 }
 
 func (ProxyStatus_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[10]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[11]
 }
 
 func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
@@ -641,6 +690,58 @@ func (x ProxyStatus_State) Number() protoreflect.EnumNumber {
 // Deprecated: Use ProxyStatus_State.Descriptor instead.
 func (ProxyStatus_State) EnumDescriptor() ([]byte, []int) {
 	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{45, 0}
+}
+
+type Avoidance_Kind int32
+
+const (
+	Avoidance_KIND_UNSPECIFIED Avoidance_Kind = 0
+	Avoidance_KIND_BAN         Avoidance_Kind = 1
+	Avoidance_KIND_URL_CHECK   Avoidance_Kind = 2
+	Avoidance_KIND_EJECTION    Avoidance_Kind = 3
+)
+
+// Enum value maps for Avoidance_Kind.
+var (
+	Avoidance_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_BAN",
+		2: "KIND_URL_CHECK",
+		3: "KIND_EJECTION",
+	}
+	Avoidance_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_BAN":         1,
+		"KIND_URL_CHECK":   2,
+		"KIND_EJECTION":    3,
+	}
+)
+
+func (x Avoidance_Kind) Enum() *Avoidance_Kind {
+	p := new(Avoidance_Kind)
+	*p = x
+	return p
+}
+
+func (x Avoidance_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Avoidance_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
+}
+
+func (Avoidance_Kind) Type() protoreflect.EnumType {
+	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
+}
+
+func (x Avoidance_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Avoidance_Kind.Descriptor instead.
+func (Avoidance_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
 }
 
 type UpdateProxyRequest_Action int32
@@ -679,11 +780,11 @@ func (x UpdateProxyRequest_Action) String() string {
 }
 
 func (UpdateProxyRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[11].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[13].Descriptor()
 }
 
 func (UpdateProxyRequest_Action) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[11]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[13]
 }
 
 func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
@@ -692,7 +793,7 @@ func (x UpdateProxyRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateProxyRequest_Action.Descriptor instead.
 func (UpdateProxyRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47, 0}
 }
 
 type DrainTicket_State int32
@@ -734,11 +835,11 @@ func (x DrainTicket_State) String() string {
 }
 
 func (DrainTicket_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_controlplane_v1_controlplane_proto_enumTypes[12].Descriptor()
+	return file_controlplane_v1_controlplane_proto_enumTypes[14].Descriptor()
 }
 
 func (DrainTicket_State) Type() protoreflect.EnumType {
-	return &file_controlplane_v1_controlplane_proto_enumTypes[12]
+	return &file_controlplane_v1_controlplane_proto_enumTypes[14]
 }
 
 func (x DrainTicket_State) Number() protoreflect.EnumNumber {
@@ -747,7 +848,7 @@ func (x DrainTicket_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DrainTicket_State.Descriptor instead.
 func (DrainTicket_State) EnumDescriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51, 0}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52, 0}
 }
 
 type RegisterWorkerRequest struct {
@@ -2371,6 +2472,7 @@ type RuntimeCounter struct {
 	Active        uint32                 `protobuf:"varint,2,opt,name=active,proto3" json:"active,omitempty"`
 	Reserved      uint32                 `protobuf:"varint,3,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	Draining      bool                   `protobuf:"varint,4,opt,name=draining,proto3" json:"draining,omitempty"` // no longer in the applied snapshot, still in use
+	Sessions      uint32                 `protobuf:"varint,5,opt,name=sessions,proto3" json:"sessions,omitempty"` // sticky sessions bound to it; they do not delay a drain
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2431,6 +2533,13 @@ func (x *RuntimeCounter) GetDraining() bool {
 		return x.Draining
 	}
 	return false
+}
+
+func (x *RuntimeCounter) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
 }
 
 type ReportRuntimeResponse struct {
@@ -2504,11 +2613,18 @@ func (x *ReportRuntimeResponse) GetOwnsProxies() bool {
 }
 
 type OutcomeBatch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
-	SessionId     string                 `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 in each session
-	Outcomes      []*Outcome             `protobuf:"bytes,4,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	WorkerId  string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
+	SessionId string                 `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	Sequence  uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 in each session
+	Outcomes  []*Outcome             `protobuf:"bytes,4,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	// Set by a worker that marks its requests (Outcome.request). The value is random, not 0,
+	// and the same in all sessions that send from one queue.
+	QueueId uint64 `protobuf:"fixed64,5,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
+	// With queue_id, the number of outcomes that the queue accepted before this batch's first.
+	// The totals use it to count an outcome once, even if a new session sends it again.
+	Offset        uint64 `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
+	Dropped       uint64 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"` // with queue_id, the number of outcomes that the queue has ever dropped
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2571,19 +2687,53 @@ func (x *OutcomeBatch) GetOutcomes() []*Outcome {
 	return nil
 }
 
+func (x *OutcomeBatch) GetQueueId() uint64 {
+	if x != nil {
+		return x.QueueId
+	}
+	return 0
+}
+
+func (x *OutcomeBatch) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *OutcomeBatch) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+// An attempt through a proxy, the end of a request, or both. A request's end that is not
+// an attempt has no_attempt, STAGE_TUNNEL, VERDICT_INCONCLUSIVE and success false, so that
+// no host uses it as health evidence. If no routing matched, its routing is "none".
 type Outcome struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ProxyId       string                 `protobuf:"bytes,1,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
-	Routing       string                 `protobuf:"bytes,2,opt,name=routing,proto3" json:"routing,omitempty"`
-	Stage         Outcome_Stage          `protobuf:"varint,3,opt,name=stage,proto3,enum=controlplane.v1.Outcome_Stage" json:"stage,omitempty"`
-	Success       bool                   `protobuf:"varint,4,opt,name=success,proto3" json:"success,omitempty"`
-	ErrorClass    ErrorClass             `protobuf:"varint,5,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"`
-	LatencyMs     uint32                 `protobuf:"varint,6,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
-	Status        uint32                 `protobuf:"varint,7,opt,name=status,proto3" json:"status,omitempty"`
-	UnixMs        int64                  `protobuf:"varint,8,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
-	TargetHost    string                 `protobuf:"bytes,9,opt,name=target_host,json=targetHost,proto3" json:"target_host,omitempty"`
-	Verdict       Outcome_Verdict        `protobuf:"varint,10,opt,name=verdict,proto3,enum=controlplane.v1.Outcome_Verdict" json:"verdict,omitempty"`
-	EjectedMs     uint32                 `protobuf:"varint,11,opt,name=ejected_ms,json=ejectedMs,proto3" json:"ejected_ms,omitempty"` // EJECTED, BANNED: how long the worker avoids the proxy
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	ProxyId    string                 `protobuf:"bytes,1,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
+	Routing    string                 `protobuf:"bytes,2,opt,name=routing,proto3" json:"routing,omitempty"`
+	Stage      Outcome_Stage          `protobuf:"varint,3,opt,name=stage,proto3,enum=controlplane.v1.Outcome_Stage" json:"stage,omitempty"`
+	Success    bool                   `protobuf:"varint,4,opt,name=success,proto3" json:"success,omitempty"`
+	ErrorClass ErrorClass             `protobuf:"varint,5,opt,name=error_class,json=errorClass,proto3,enum=controlplane.v1.ErrorClass" json:"error_class,omitempty"`
+	LatencyMs  uint32                 `protobuf:"varint,6,opt,name=latency_ms,json=latencyMs,proto3" json:"latency_ms,omitempty"`
+	Status     uint32                 `protobuf:"varint,7,opt,name=status,proto3" json:"status,omitempty"`
+	UnixMs     int64                  `protobuf:"varint,8,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	TargetHost string                 `protobuf:"bytes,9,opt,name=target_host,json=targetHost,proto3" json:"target_host,omitempty"`
+	Verdict    Outcome_Verdict        `protobuf:"varint,10,opt,name=verdict,proto3,enum=controlplane.v1.Outcome_Verdict" json:"verdict,omitempty"`
+	EjectedMs  uint32                 `protobuf:"varint,11,opt,name=ejected_ms,json=ejectedMs,proto3" json:"ejected_ms,omitempty"`                 // EJECTED, BANNED: how long the worker avoids the proxy
+	Client     string                 `protobuf:"bytes,12,opt,name=client,proto3" json:"client,omitempty"`                                         // the login, or the IP address without one; the first 128 bytes are kept
+	Request    Outcome_Request        `protobuf:"varint,13,opt,name=request,proto3,enum=controlplane.v1.Outcome_Request" json:"request,omitempty"` // set on exactly one outcome of each request, when it has ended
+	BytesUp    uint64                 `protobuf:"varint,14,opt,name=bytes_up,json=bytesUp,proto3" json:"bytes_up,omitempty"`                       // with request
+	BytesDown  uint64                 `protobuf:"varint,15,opt,name=bytes_down,json=bytesDown,proto3" json:"bytes_down,omitempty"`                 // with request
+	// Do not count this as an attempt: there was none, or another outcome reports it.
+	NoAttempt     bool   `protobuf:"varint,16,opt,name=no_attempt,json=noAttempt,proto3" json:"no_attempt,omitempty"`
+	ConnectMs     uint32 `protobuf:"varint,17,opt,name=connect_ms,json=connectMs,proto3" json:"connect_ms,omitempty"` // STAGE_TUNNEL: the time to establish it; latency_ms is its lifetime
+	SiteBan       bool   `protobuf:"varint,18,opt,name=site_ban,json=siteBan,proto3" json:"site_ban,omitempty"`       // the ban applies only to target_host, not to the whole routing
+	ClientBan     bool   `protobuf:"varint,19,opt,name=client_ban,json=clientBan,proto3" json:"client_ban,omitempty"` // the client reported the ban, which applies only to that client
+	BanEnded      bool   `protobuf:"varint,20,opt,name=ban_ended,json=banEnded,proto3" json:"ban_ended,omitempty"`    // the ban that site_ban and client_ban identify ended early
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2693,6 +2843,69 @@ func (x *Outcome) GetEjectedMs() uint32 {
 		return x.EjectedMs
 	}
 	return 0
+}
+
+func (x *Outcome) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *Outcome) GetRequest() Outcome_Request {
+	if x != nil {
+		return x.Request
+	}
+	return Outcome_REQUEST_UNSPECIFIED
+}
+
+func (x *Outcome) GetBytesUp() uint64 {
+	if x != nil {
+		return x.BytesUp
+	}
+	return 0
+}
+
+func (x *Outcome) GetBytesDown() uint64 {
+	if x != nil {
+		return x.BytesDown
+	}
+	return 0
+}
+
+func (x *Outcome) GetNoAttempt() bool {
+	if x != nil {
+		return x.NoAttempt
+	}
+	return false
+}
+
+func (x *Outcome) GetConnectMs() uint32 {
+	if x != nil {
+		return x.ConnectMs
+	}
+	return 0
+}
+
+func (x *Outcome) GetSiteBan() bool {
+	if x != nil {
+		return x.SiteBan
+	}
+	return false
+}
+
+func (x *Outcome) GetClientBan() bool {
+	if x != nil {
+		return x.ClientBan
+	}
+	return false
+}
+
+func (x *Outcome) GetBanEnded() bool {
+	if x != nil {
+		return x.BanEnded
+	}
+	return false
 }
 
 type ReportOutcomesResponse struct {
@@ -2858,9 +3071,11 @@ type RegisterCheckerRequest struct {
 	Levels                   []CheckLevel           `protobuf:"varint,3,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
 	MaxInFlight              uint32                 `protobuf:"varint,4,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
-	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"`                                            // probes that this checker can run
-	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"`                                            // problems with its plugins, which hosts report; the first 1 KiB is kept
-	DetectsProtocol          bool                   `protobuf:"varint,10,opt,name=detects_protocol,json=detectsProtocol,proto3" json:"detects_protocol,omitempty"` // it supports Proxy.protocol_hint, SOCKS4 and SOCKS4A
+	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"`                                                  // probes that this checker can run
+	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"`                                                  // problems with its plugins, which hosts report; the first 1 KiB is kept
+	DetectsProtocol          bool                   `protobuf:"varint,10,opt,name=detects_protocol,json=detectsProtocol,proto3" json:"detects_protocol,omitempty"`       // it supports Proxy.protocol_hint, SOCKS4 and SOCKS4A
+	Build                    string                 `protobuf:"bytes,11,opt,name=build,proto3" json:"build,omitempty"`                                                   // its version
+	AnnouncesShutdown        bool                   `protobuf:"varint,12,opt,name=announces_shutdown,json=announcesShutdown,proto3" json:"announces_shutdown,omitempty"` // it tells a host when it stops, so its silence raises an alarm
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
 }
@@ -2947,6 +3162,20 @@ func (x *RegisterCheckerRequest) GetAlarms() []string {
 func (x *RegisterCheckerRequest) GetDetectsProtocol() bool {
 	if x != nil {
 		return x.DetectsProtocol
+	}
+	return false
+}
+
+func (x *RegisterCheckerRequest) GetBuild() string {
+	if x != nil {
+		return x.Build
+	}
+	return ""
+}
+
+func (x *RegisterCheckerRequest) GetAnnouncesShutdown() bool {
+	if x != nil {
+		return x.AnnouncesShutdown
 	}
 	return false
 }
@@ -4289,6 +4518,7 @@ type ProxyStatus struct {
 	LastError     string                 `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	AuthFailed    bool                   `protobuf:"varint,9,opt,name=auth_failed,json=authFailed,proto3" json:"auth_failed,omitempty"`  // the latest check found that the proxy requires credentials or rejects them
 	SourceLine    uint32                 `protobuf:"varint,10,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"` // its line or JSON item in the source's list when last listed, from 1; 0 = imported or unknown
+	Avoided       []*Avoidance           `protobuf:"bytes,11,rep,name=avoided,proto3" json:"avoided,omitempty"`                          // bans, URL-check exclusions and an ejection; set by ListProxies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4393,6 +4623,114 @@ func (x *ProxyStatus) GetSourceLine() uint32 {
 	return 0
 }
 
+func (x *ProxyStatus) GetAvoided() []*Avoidance {
+	if x != nil {
+		return x.Avoided
+	}
+	return nil
+}
+
+// Why, where and until when gateways avoid a proxy.
+type Avoidance struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          Avoidance_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=controlplane.v1.Avoidance_Kind" json:"kind,omitempty"`
+	Routing       string                 `protobuf:"bytes,2,opt,name=routing,proto3" json:"routing,omitempty"`                                // empty = every routing
+	Site          string                 `protobuf:"bytes,3,opt,name=site,proto3" json:"site,omitempty"`                                      // BAN: the host name that refused the proxy
+	WholeRouting  bool                   `protobuf:"varint,4,opt,name=whole_routing,json=wholeRouting,proto3" json:"whole_routing,omitempty"` // BAN: the proxy is avoided for every site of the routing
+	Client        string                 `protobuf:"bytes,5,opt,name=client,proto3" json:"client,omitempty"`                                  // BAN: only this client, which reported it, avoids the proxy
+	Url           string                 `protobuf:"bytes,6,opt,name=url,proto3" json:"url,omitempty"`                                        // URL_CHECK
+	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                                  // such as "status 403"
+	Until         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=until,proto3" json:"until,omitempty"`                                    // absent = until a check or a trial request succeeds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Avoidance) Reset() {
+	*x = Avoidance{}
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Avoidance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Avoidance) ProtoMessage() {}
+
+func (x *Avoidance) ProtoReflect() protoreflect.Message {
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Avoidance.ProtoReflect.Descriptor instead.
+func (*Avoidance) Descriptor() ([]byte, []int) {
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *Avoidance) GetKind() Avoidance_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Avoidance_KIND_UNSPECIFIED
+}
+
+func (x *Avoidance) GetRouting() string {
+	if x != nil {
+		return x.Routing
+	}
+	return ""
+}
+
+func (x *Avoidance) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
+}
+
+func (x *Avoidance) GetWholeRouting() bool {
+	if x != nil {
+		return x.WholeRouting
+	}
+	return false
+}
+
+func (x *Avoidance) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *Avoidance) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *Avoidance) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Avoidance) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
 type UpdateProxyRequest struct {
 	state         protoimpl.MessageState    `protogen:"open.v1"`
 	ProxyId       string                    `protobuf:"bytes,1,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
@@ -4403,7 +4741,7 @@ type UpdateProxyRequest struct {
 
 func (x *UpdateProxyRequest) Reset() {
 	*x = UpdateProxyRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4415,7 +4753,7 @@ func (x *UpdateProxyRequest) String() string {
 func (*UpdateProxyRequest) ProtoMessage() {}
 
 func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[46]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4428,7 +4766,7 @@ func (x *UpdateProxyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateProxyRequest.ProtoReflect.Descriptor instead.
 func (*UpdateProxyRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{46}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UpdateProxyRequest) GetProxyId() string {
@@ -4453,7 +4791,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4465,7 +4803,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[47]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4478,7 +4816,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{47}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
 }
 
 type ListWorkersResponse struct {
@@ -4490,7 +4828,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4502,7 +4840,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[48]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4515,7 +4853,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{48}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*WorkerStatus {
@@ -4543,7 +4881,7 @@ type WorkerStatus struct {
 
 func (x *WorkerStatus) Reset() {
 	*x = WorkerStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4555,7 +4893,7 @@ func (x *WorkerStatus) String() string {
 func (*WorkerStatus) ProtoMessage() {}
 
 func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[49]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4568,7 +4906,7 @@ func (x *WorkerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerStatus.ProtoReflect.Descriptor instead.
 func (*WorkerStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{49}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *WorkerStatus) GetWorkerId() string {
@@ -4651,7 +4989,7 @@ type BeginDrainRequest struct {
 
 func (x *BeginDrainRequest) Reset() {
 	*x = BeginDrainRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4663,7 +5001,7 @@ func (x *BeginDrainRequest) String() string {
 func (*BeginDrainRequest) ProtoMessage() {}
 
 func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[50]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4676,7 +5014,7 @@ func (x *BeginDrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginDrainRequest.ProtoReflect.Descriptor instead.
 func (*BeginDrainRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{50}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BeginDrainRequest) GetProxyId() string {
@@ -4707,7 +5045,7 @@ type DrainTicket struct {
 
 func (x *DrainTicket) Reset() {
 	*x = DrainTicket{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4719,7 +5057,7 @@ func (x *DrainTicket) String() string {
 func (*DrainTicket) ProtoMessage() {}
 
 func (x *DrainTicket) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[51]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4732,7 +5070,7 @@ func (x *DrainTicket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTicket.ProtoReflect.Descriptor instead.
 func (*DrainTicket) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{51}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DrainTicket) GetProxyId() string {
@@ -4785,7 +5123,7 @@ type ExtractRequest struct {
 
 func (x *ExtractRequest) Reset() {
 	*x = ExtractRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +5135,7 @@ func (x *ExtractRequest) String() string {
 func (*ExtractRequest) ProtoMessage() {}
 
 func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[52]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +5148,7 @@ func (x *ExtractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractRequest.ProtoReflect.Descriptor instead.
 func (*ExtractRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{52}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ExtractRequest) GetIdempotencyKey() string {
@@ -4874,7 +5212,7 @@ type ExtractResponse struct {
 
 func (x *ExtractResponse) Reset() {
 	*x = ExtractResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4886,7 +5224,7 @@ func (x *ExtractResponse) String() string {
 func (*ExtractResponse) ProtoMessage() {}
 
 func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[53]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4899,7 +5237,7 @@ func (x *ExtractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractResponse.ProtoReflect.Descriptor instead.
 func (*ExtractResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{53}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ExtractResponse) GetExtractionId() string {
@@ -4940,7 +5278,7 @@ type ExtractedProxy struct {
 
 func (x *ExtractedProxy) Reset() {
 	*x = ExtractedProxy{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5290,7 @@ func (x *ExtractedProxy) String() string {
 func (*ExtractedProxy) ProtoMessage() {}
 
 func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[54]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5303,7 @@ func (x *ExtractedProxy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtractedProxy.ProtoReflect.Descriptor instead.
 func (*ExtractedProxy) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{54}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ExtractedProxy) GetProxy() *Proxy {
@@ -4990,7 +5328,7 @@ type GetAvailabilityRequest struct {
 
 func (x *GetAvailabilityRequest) Reset() {
 	*x = GetAvailabilityRequest{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5002,7 +5340,7 @@ func (x *GetAvailabilityRequest) String() string {
 func (*GetAvailabilityRequest) ProtoMessage() {}
 
 func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[55]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5015,7 +5353,7 @@ func (x *GetAvailabilityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityRequest.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityRequest) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{55}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
 }
 
 type GetAvailabilityResponse struct {
@@ -5027,7 +5365,7 @@ type GetAvailabilityResponse struct {
 
 func (x *GetAvailabilityResponse) Reset() {
 	*x = GetAvailabilityResponse{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5039,7 +5377,7 @@ func (x *GetAvailabilityResponse) String() string {
 func (*GetAvailabilityResponse) ProtoMessage() {}
 
 func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[56]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5052,7 +5390,7 @@ func (x *GetAvailabilityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAvailabilityResponse.ProtoReflect.Descriptor instead.
 func (*GetAvailabilityResponse) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{56}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetAvailabilityResponse) GetUpstreams() []*UpstreamAvailability {
@@ -5074,14 +5412,16 @@ type UpstreamAvailability struct {
 	// By routing with check targets, the AVAILABLE proxies that it does not use because they
 	// have not passed those checks.
 	Excluded      map[string]uint32 `protobuf:"bytes,8,rep,name=excluded,proto3" json:"excluded,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Alarms        []string          `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"` // problems with the health checks, as seen by the responding host
+	Alarms        []string          `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`                                                                                                               // problems with the health checks, as seen by the responding host
+	Banned        uint32            `protobuf:"varint,10,opt,name=banned,proto3" json:"banned,omitempty"`                                                                                                             // AVAILABLE proxies with at least one ban in effect
+	BannedBySite  map[string]uint32 `protobuf:"bytes,11,rep,name=banned_by_site,json=bannedBySite,proto3" json:"banned_by_site,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the same, for the 10 sites that ban most
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpstreamAvailability) Reset() {
 	*x = UpstreamAvailability{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5093,7 +5433,7 @@ func (x *UpstreamAvailability) String() string {
 func (*UpstreamAvailability) ProtoMessage() {}
 
 func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[57]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5106,7 +5446,7 @@ func (x *UpstreamAvailability) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamAvailability.ProtoReflect.Descriptor instead.
 func (*UpstreamAvailability) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{57}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UpstreamAvailability) GetUpstream() string {
@@ -5172,6 +5512,20 @@ func (x *UpstreamAvailability) GetAlarms() []string {
 	return nil
 }
 
+func (x *UpstreamAvailability) GetBanned() uint32 {
+	if x != nil {
+		return x.Banned
+	}
+	return 0
+}
+
+func (x *UpstreamAvailability) GetBannedBySite() map[string]uint32 {
+	if x != nil {
+		return x.BannedBySite
+	}
+	return nil
+}
+
 // An upstream's list and credentials, as read by the responding host.
 type SourceStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5187,7 +5541,7 @@ type SourceStatus struct {
 
 func (x *SourceStatus) Reset() {
 	*x = SourceStatus{}
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5553,7 @@ func (x *SourceStatus) String() string {
 func (*SourceStatus) ProtoMessage() {}
 
 func (x *SourceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_controlplane_v1_controlplane_proto_msgTypes[58]
+	mi := &file_controlplane_v1_controlplane_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5212,7 +5566,7 @@ func (x *SourceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceStatus.ProtoReflect.Descriptor instead.
 func (*SourceStatus) Descriptor() ([]byte, []int) {
-	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{58}
+	return file_controlplane_v1_controlplane_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SourceStatus) GetReadAt() *timestamppb.Timestamp {
@@ -5441,23 +5795,27 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\vobserved_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"observedAt\x12;\n" +
 	"\bcounters\x18\a \x03(\v2\x1f.controlplane.v1.RuntimeCounterR\bcounters\x12\x1a\n" +
-	"\bdraining\x18\b \x01(\bR\bdraining\"{\n" +
+	"\bdraining\x18\b \x01(\bR\bdraining\"\x97\x01\n" +
 	"\x0eRuntimeCounter\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\rR\x06active\x12\x1a\n" +
 	"\breserved\x18\x03 \x01(\rR\breserved\x12\x1a\n" +
-	"\bdraining\x18\x04 \x01(\bR\bdraining\"\xbf\x01\n" +
+	"\bdraining\x18\x04 \x01(\bR\bdraining\x12\x1a\n" +
+	"\bsessions\x18\x05 \x01(\rR\bsessions\"\xbf\x01\n" +
 	"\x15ReportRuntimeResponse\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12(\n" +
 	"\x10revoke_proxy_ids\x18\x02 \x03(\tR\x0erevokeProxyIds\x12,\n" +
 	"\x12released_proxy_ids\x18\x03 \x03(\tR\x10releasedProxyIds\x12!\n" +
-	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\"\x9c\x01\n" +
+	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\"\xe9\x01\n" +
 	"\fOutcomeBatch\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x124\n" +
-	"\boutcomes\x18\x04 \x03(\v2\x18.controlplane.v1.OutcomeR\boutcomes\"\xa2\x05\n" +
+	"\boutcomes\x18\x04 \x03(\v2\x18.controlplane.v1.OutcomeR\boutcomes\x12\x19\n" +
+	"\bqueue_id\x18\x05 \x01(\x06R\aqueueId\x12\x16\n" +
+	"\x06offset\x18\x06 \x01(\x04R\x06offset\x12\x18\n" +
+	"\adropped\x18\a \x01(\x04R\adropped\"\x91\b\n" +
 	"\aOutcome\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x18\n" +
 	"\arouting\x18\x02 \x01(\tR\arouting\x124\n" +
@@ -5474,7 +5832,24 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\averdict\x18\n" +
 	" \x01(\x0e2 .controlplane.v1.Outcome.VerdictR\averdict\x12\x1d\n" +
 	"\n" +
-	"ejected_ms\x18\v \x01(\rR\tejectedMs\"\x8e\x01\n" +
+	"ejected_ms\x18\v \x01(\rR\tejectedMs\x12\x16\n" +
+	"\x06client\x18\f \x01(\tR\x06client\x12:\n" +
+	"\arequest\x18\r \x01(\x0e2 .controlplane.v1.Outcome.RequestR\arequest\x12\x19\n" +
+	"\bbytes_up\x18\x0e \x01(\x04R\abytesUp\x12\x1d\n" +
+	"\n" +
+	"bytes_down\x18\x0f \x01(\x04R\tbytesDown\x12\x1d\n" +
+	"\n" +
+	"no_attempt\x18\x10 \x01(\bR\tnoAttempt\x12\x1d\n" +
+	"\n" +
+	"connect_ms\x18\x11 \x01(\rR\tconnectMs\x12\x19\n" +
+	"\bsite_ban\x18\x12 \x01(\bR\asiteBan\x12\x1d\n" +
+	"\n" +
+	"client_ban\x18\x13 \x01(\bR\tclientBan\x12\x1b\n" +
+	"\tban_ended\x18\x14 \x01(\bR\bbanEnded\"J\n" +
+	"\aRequest\x12\x17\n" +
+	"\x13REQUEST_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eREQUEST_SERVED\x10\x01\x12\x12\n" +
+	"\x0eREQUEST_FAILED\x10\x02\"\x8e\x01\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14VERDICT_INCONCLUSIVE\x10\x01\x12\x11\n" +
@@ -5498,7 +5873,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\bproxy_id\x18\x03 \x01(\tR\aproxyId\x12)\n" +
 	"\x10assignment_epoch\x18\x04 \x01(\x04R\x0fassignmentEpoch\x12)\n" +
 	"\x10snapshot_version\x18\x05 \x01(\x04R\x0fsnapshotVersion\"\x1a\n" +
-	"\x18AcknowledgeDrainResponse\"\xe8\x02\n" +
+	"\x18AcknowledgeDrainResponse\"\xad\x03\n" +
 	"\x16RegisterCheckerRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12\x1f\n" +
@@ -5510,7 +5885,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06probes\x18\x06 \x03(\v2\x1c.controlplane.v1.ProbePluginR\x06probes\x12\x16\n" +
 	"\x06alarms\x18\a \x03(\tR\x06alarms\x12)\n" +
 	"\x10detects_protocol\x18\n" +
-	" \x01(\bR\x0fdetectsProtocol\";\n" +
+	" \x01(\bR\x0fdetectsProtocol\x12\x14\n" +
+	"\x05build\x18\v \x01(\tR\x05build\x12-\n" +
+	"\x12announces_shutdown\x18\f \x01(\bR\x11announcesShutdown\";\n" +
 	"\vProbePlugin\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"h\n" +
@@ -5632,7 +6009,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x13ListProxiesResponse\x126\n" +
 	"\aproxies\x18\x01 \x03(\v2\x1c.controlplane.v1.ProxyStatusR\aproxies\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05total\x18\x03 \x01(\rR\x05total\"\xbc\x04\n" +
+	"\x05total\x18\x03 \x01(\rR\x05total\"\xf2\x04\n" +
 	"\vProxyStatus\x12,\n" +
 	"\x05proxy\x18\x01 \x01(\v2\x16.controlplane.v1.ProxyR\x05proxy\x128\n" +
 	"\x05state\x18\x02 \x01(\x0e2\".controlplane.v1.ProxyStatus.StateR\x05state\x12&\n" +
@@ -5647,7 +6024,8 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"authFailed\x12\x1f\n" +
 	"\vsource_line\x18\n" +
 	" \x01(\rR\n" +
-	"sourceLine\"\xa6\x01\n" +
+	"sourceLine\x124\n" +
+	"\aavoided\x18\v \x03(\v2\x1a.controlplane.v1.AvoidanceR\aavoided\"\xa6\x01\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATE_NEW\x10\x01\x12\x13\n" +
@@ -5656,7 +6034,21 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x0fSTATE_UNHEALTHY\x10\x04\x12\x13\n" +
 	"\x0fSTATE_EXTRACTED\x10\x05\x12\x11\n" +
 	"\rSTATE_EXPIRED\x10\x06\x12\x12\n" +
-	"\x0eSTATE_DISABLED\x10\a\"\xcf\x01\n" +
+	"\x0eSTATE_DISABLED\x10\a\"\xda\x02\n" +
+	"\tAvoidance\x123\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1f.controlplane.v1.Avoidance.KindR\x04kind\x12\x18\n" +
+	"\arouting\x18\x02 \x01(\tR\arouting\x12\x12\n" +
+	"\x04site\x18\x03 \x01(\tR\x04site\x12#\n" +
+	"\rwhole_routing\x18\x04 \x01(\bR\fwholeRouting\x12\x16\n" +
+	"\x06client\x18\x05 \x01(\tR\x06client\x12\x10\n" +
+	"\x03url\x18\x06 \x01(\tR\x03url\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x120\n" +
+	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"Q\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
+	"\bKIND_BAN\x10\x01\x12\x12\n" +
+	"\x0eKIND_URL_CHECK\x10\x02\x12\x11\n" +
+	"\rKIND_EJECTION\x10\x03\"\xcf\x01\n" +
 	"\x12UpdateProxyRequest\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12B\n" +
 	"\x06action\x18\x02 \x01(\x0e2*.controlplane.v1.UpdateProxyRequest.ActionR\x06action\"Z\n" +
@@ -5719,7 +6111,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"credential\"\x18\n" +
 	"\x16GetAvailabilityRequest\"^\n" +
 	"\x17GetAvailabilityResponse\x12C\n" +
-	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\x8f\x04\n" +
+	"\tupstreams\x18\x01 \x03(\v2%.controlplane.v1.UpstreamAvailabilityR\tupstreams\"\xc7\x05\n" +
 	"\x14UpstreamAvailability\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12M\n" +
 	"\bby_state\x18\x02 \x03(\v22.controlplane.v1.UpstreamAvailability.ByStateEntryR\abyState\x12+\n" +
@@ -5729,11 +6121,17 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06shared\x18\x06 \x01(\bR\x06shared\x125\n" +
 	"\x06source\x18\a \x01(\v2\x1d.controlplane.v1.SourceStatusR\x06source\x12O\n" +
 	"\bexcluded\x18\b \x03(\v23.controlplane.v1.UpstreamAvailability.ExcludedEntryR\bexcluded\x12\x16\n" +
-	"\x06alarms\x18\t \x03(\tR\x06alarms\x1a:\n" +
+	"\x06alarms\x18\t \x03(\tR\x06alarms\x12\x16\n" +
+	"\x06banned\x18\n" +
+	" \x01(\rR\x06banned\x12]\n" +
+	"\x0ebanned_by_site\x18\v \x03(\v27.controlplane.v1.UpstreamAvailability.BannedBySiteEntryR\fbannedBySite\x1a:\n" +
 	"\fByStateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
 	"\rExcludedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a?\n" +
+	"\x11BannedBySiteEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xd6\x01\n" +
 	"\fSourceStatus\x123\n" +
@@ -5817,8 +6215,8 @@ func file_controlplane_v1_controlplane_proto_rawDescGZIP() []byte {
 	return file_controlplane_v1_controlplane_proto_rawDescData
 }
 
-var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_controlplane_v1_controlplane_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
+var file_controlplane_v1_controlplane_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(OnUnavailable)(0),                  // 0: controlplane.v1.OnUnavailable
 	(Resolve)(0),                        // 1: controlplane.v1.Resolve
@@ -5827,209 +6225,218 @@ var file_controlplane_v1_controlplane_proto_goTypes = []any{
 	(CheckLevel)(0),                     // 4: controlplane.v1.CheckLevel
 	(Stickiness_Mode)(0),                // 5: controlplane.v1.Stickiness.Mode
 	(Proxy_Protocol)(0),                 // 6: controlplane.v1.Proxy.Protocol
-	(Outcome_Verdict)(0),                // 7: controlplane.v1.Outcome.Verdict
-	(Outcome_Stage)(0),                  // 8: controlplane.v1.Outcome.Stage
-	(HealthObservation_Result)(0),       // 9: controlplane.v1.HealthObservation.Result
-	(ProxyStatus_State)(0),              // 10: controlplane.v1.ProxyStatus.State
-	(UpdateProxyRequest_Action)(0),      // 11: controlplane.v1.UpdateProxyRequest.Action
-	(DrainTicket_State)(0),              // 12: controlplane.v1.DrainTicket.State
-	(*RegisterWorkerRequest)(nil),       // 13: controlplane.v1.RegisterWorkerRequest
-	(*RegisterWorkerResponse)(nil),      // 14: controlplane.v1.RegisterWorkerResponse
-	(*WatchSnapshotsRequest)(nil),       // 15: controlplane.v1.WatchSnapshotsRequest
-	(*SnapshotUpdate)(nil),              // 16: controlplane.v1.SnapshotUpdate
-	(*WorkerSnapshot)(nil),              // 17: controlplane.v1.WorkerSnapshot
-	(*OutageGrace)(nil),                 // 18: controlplane.v1.OutageGrace
-	(*SnapshotDelta)(nil),               // 19: controlplane.v1.SnapshotDelta
-	(*Routing)(nil),                     // 20: controlplane.v1.Routing
-	(*RoutingMatch)(nil),                // 21: controlplane.v1.RoutingMatch
-	(*UpstreamRef)(nil),                 // 22: controlplane.v1.UpstreamRef
-	(*TargetPolicy)(nil),                // 23: controlplane.v1.TargetPolicy
-	(*Stickiness)(nil),                  // 24: controlplane.v1.Stickiness
-	(*Proxy)(nil),                       // 25: controlplane.v1.Proxy
-	(*CredentialRef)(nil),               // 26: controlplane.v1.CredentialRef
-	(*Credential)(nil),                  // 27: controlplane.v1.Credential
-	(*AcknowledgeSnapshotRequest)(nil),  // 28: controlplane.v1.AcknowledgeSnapshotRequest
-	(*AcknowledgeSnapshotResponse)(nil), // 29: controlplane.v1.AcknowledgeSnapshotResponse
-	(*ReportRuntimeRequest)(nil),        // 30: controlplane.v1.ReportRuntimeRequest
-	(*RuntimeCounter)(nil),              // 31: controlplane.v1.RuntimeCounter
-	(*ReportRuntimeResponse)(nil),       // 32: controlplane.v1.ReportRuntimeResponse
-	(*OutcomeBatch)(nil),                // 33: controlplane.v1.OutcomeBatch
-	(*Outcome)(nil),                     // 34: controlplane.v1.Outcome
-	(*ReportOutcomesResponse)(nil),      // 35: controlplane.v1.ReportOutcomesResponse
-	(*AcknowledgeDrainRequest)(nil),     // 36: controlplane.v1.AcknowledgeDrainRequest
-	(*AcknowledgeDrainResponse)(nil),    // 37: controlplane.v1.AcknowledgeDrainResponse
-	(*RegisterCheckerRequest)(nil),      // 38: controlplane.v1.RegisterCheckerRequest
-	(*ProbePlugin)(nil),                 // 39: controlplane.v1.ProbePlugin
-	(*RegisterCheckerResponse)(nil),     // 40: controlplane.v1.RegisterCheckerResponse
-	(*StreamCheckTasksRequest)(nil),     // 41: controlplane.v1.StreamCheckTasksRequest
-	(*CheckTask)(nil),                   // 42: controlplane.v1.CheckTask
-	(*ReportObservationsRequest)(nil),   // 43: controlplane.v1.ReportObservationsRequest
-	(*HealthObservation)(nil),           // 44: controlplane.v1.HealthObservation
-	(*ReportObservationsResponse)(nil),  // 45: controlplane.v1.ReportObservationsResponse
-	(*ObservationReceipt)(nil),          // 46: controlplane.v1.ObservationReceipt
-	(*PublishConfigRequest)(nil),        // 47: controlplane.v1.PublishConfigRequest
-	(*PublishConfigResponse)(nil),       // 48: controlplane.v1.PublishConfigResponse
-	(*GetConfigRequest)(nil),            // 49: controlplane.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),           // 50: controlplane.v1.GetConfigResponse
-	(*PoolRevision)(nil),                // 51: controlplane.v1.PoolRevision
-	(*SetUpstreamEnabledRequest)(nil),   // 52: controlplane.v1.SetUpstreamEnabledRequest
-	(*SetRoutingRequest)(nil),           // 53: controlplane.v1.SetRoutingRequest
-	(*ImportProxiesRequest)(nil),        // 54: controlplane.v1.ImportProxiesRequest
-	(*ImportProxiesResponse)(nil),       // 55: controlplane.v1.ImportProxiesResponse
-	(*ListProxiesRequest)(nil),          // 56: controlplane.v1.ListProxiesRequest
-	(*ListProxiesResponse)(nil),         // 57: controlplane.v1.ListProxiesResponse
-	(*ProxyStatus)(nil),                 // 58: controlplane.v1.ProxyStatus
-	(*UpdateProxyRequest)(nil),          // 59: controlplane.v1.UpdateProxyRequest
-	(*ListWorkersRequest)(nil),          // 60: controlplane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),         // 61: controlplane.v1.ListWorkersResponse
-	(*WorkerStatus)(nil),                // 62: controlplane.v1.WorkerStatus
-	(*BeginDrainRequest)(nil),           // 63: controlplane.v1.BeginDrainRequest
-	(*DrainTicket)(nil),                 // 64: controlplane.v1.DrainTicket
-	(*ExtractRequest)(nil),              // 65: controlplane.v1.ExtractRequest
-	(*ExtractResponse)(nil),             // 66: controlplane.v1.ExtractResponse
-	(*ExtractedProxy)(nil),              // 67: controlplane.v1.ExtractedProxy
-	(*GetAvailabilityRequest)(nil),      // 68: controlplane.v1.GetAvailabilityRequest
-	(*GetAvailabilityResponse)(nil),     // 69: controlplane.v1.GetAvailabilityResponse
-	(*UpstreamAvailability)(nil),        // 70: controlplane.v1.UpstreamAvailability
-	(*SourceStatus)(nil),                // 71: controlplane.v1.SourceStatus
-	nil,                                 // 72: controlplane.v1.Proxy.LabelsEntry
-	nil,                                 // 73: controlplane.v1.CheckTask.LabelsEntry
-	nil,                                 // 74: controlplane.v1.ExtractRequest.LabelsEntry
-	nil,                                 // 75: controlplane.v1.UpstreamAvailability.ByStateEntry
-	nil,                                 // 76: controlplane.v1.UpstreamAvailability.ExcludedEntry
-	(*durationpb.Duration)(nil),         // 77: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),       // 78: google.protobuf.Timestamp
-	(*v1.Plan)(nil),                     // 79: dona.v1.Plan
-	(*structpb.Struct)(nil),             // 80: google.protobuf.Struct
+	(Outcome_Request)(0),                // 7: controlplane.v1.Outcome.Request
+	(Outcome_Verdict)(0),                // 8: controlplane.v1.Outcome.Verdict
+	(Outcome_Stage)(0),                  // 9: controlplane.v1.Outcome.Stage
+	(HealthObservation_Result)(0),       // 10: controlplane.v1.HealthObservation.Result
+	(ProxyStatus_State)(0),              // 11: controlplane.v1.ProxyStatus.State
+	(Avoidance_Kind)(0),                 // 12: controlplane.v1.Avoidance.Kind
+	(UpdateProxyRequest_Action)(0),      // 13: controlplane.v1.UpdateProxyRequest.Action
+	(DrainTicket_State)(0),              // 14: controlplane.v1.DrainTicket.State
+	(*RegisterWorkerRequest)(nil),       // 15: controlplane.v1.RegisterWorkerRequest
+	(*RegisterWorkerResponse)(nil),      // 16: controlplane.v1.RegisterWorkerResponse
+	(*WatchSnapshotsRequest)(nil),       // 17: controlplane.v1.WatchSnapshotsRequest
+	(*SnapshotUpdate)(nil),              // 18: controlplane.v1.SnapshotUpdate
+	(*WorkerSnapshot)(nil),              // 19: controlplane.v1.WorkerSnapshot
+	(*OutageGrace)(nil),                 // 20: controlplane.v1.OutageGrace
+	(*SnapshotDelta)(nil),               // 21: controlplane.v1.SnapshotDelta
+	(*Routing)(nil),                     // 22: controlplane.v1.Routing
+	(*RoutingMatch)(nil),                // 23: controlplane.v1.RoutingMatch
+	(*UpstreamRef)(nil),                 // 24: controlplane.v1.UpstreamRef
+	(*TargetPolicy)(nil),                // 25: controlplane.v1.TargetPolicy
+	(*Stickiness)(nil),                  // 26: controlplane.v1.Stickiness
+	(*Proxy)(nil),                       // 27: controlplane.v1.Proxy
+	(*CredentialRef)(nil),               // 28: controlplane.v1.CredentialRef
+	(*Credential)(nil),                  // 29: controlplane.v1.Credential
+	(*AcknowledgeSnapshotRequest)(nil),  // 30: controlplane.v1.AcknowledgeSnapshotRequest
+	(*AcknowledgeSnapshotResponse)(nil), // 31: controlplane.v1.AcknowledgeSnapshotResponse
+	(*ReportRuntimeRequest)(nil),        // 32: controlplane.v1.ReportRuntimeRequest
+	(*RuntimeCounter)(nil),              // 33: controlplane.v1.RuntimeCounter
+	(*ReportRuntimeResponse)(nil),       // 34: controlplane.v1.ReportRuntimeResponse
+	(*OutcomeBatch)(nil),                // 35: controlplane.v1.OutcomeBatch
+	(*Outcome)(nil),                     // 36: controlplane.v1.Outcome
+	(*ReportOutcomesResponse)(nil),      // 37: controlplane.v1.ReportOutcomesResponse
+	(*AcknowledgeDrainRequest)(nil),     // 38: controlplane.v1.AcknowledgeDrainRequest
+	(*AcknowledgeDrainResponse)(nil),    // 39: controlplane.v1.AcknowledgeDrainResponse
+	(*RegisterCheckerRequest)(nil),      // 40: controlplane.v1.RegisterCheckerRequest
+	(*ProbePlugin)(nil),                 // 41: controlplane.v1.ProbePlugin
+	(*RegisterCheckerResponse)(nil),     // 42: controlplane.v1.RegisterCheckerResponse
+	(*StreamCheckTasksRequest)(nil),     // 43: controlplane.v1.StreamCheckTasksRequest
+	(*CheckTask)(nil),                   // 44: controlplane.v1.CheckTask
+	(*ReportObservationsRequest)(nil),   // 45: controlplane.v1.ReportObservationsRequest
+	(*HealthObservation)(nil),           // 46: controlplane.v1.HealthObservation
+	(*ReportObservationsResponse)(nil),  // 47: controlplane.v1.ReportObservationsResponse
+	(*ObservationReceipt)(nil),          // 48: controlplane.v1.ObservationReceipt
+	(*PublishConfigRequest)(nil),        // 49: controlplane.v1.PublishConfigRequest
+	(*PublishConfigResponse)(nil),       // 50: controlplane.v1.PublishConfigResponse
+	(*GetConfigRequest)(nil),            // 51: controlplane.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),           // 52: controlplane.v1.GetConfigResponse
+	(*PoolRevision)(nil),                // 53: controlplane.v1.PoolRevision
+	(*SetUpstreamEnabledRequest)(nil),   // 54: controlplane.v1.SetUpstreamEnabledRequest
+	(*SetRoutingRequest)(nil),           // 55: controlplane.v1.SetRoutingRequest
+	(*ImportProxiesRequest)(nil),        // 56: controlplane.v1.ImportProxiesRequest
+	(*ImportProxiesResponse)(nil),       // 57: controlplane.v1.ImportProxiesResponse
+	(*ListProxiesRequest)(nil),          // 58: controlplane.v1.ListProxiesRequest
+	(*ListProxiesResponse)(nil),         // 59: controlplane.v1.ListProxiesResponse
+	(*ProxyStatus)(nil),                 // 60: controlplane.v1.ProxyStatus
+	(*Avoidance)(nil),                   // 61: controlplane.v1.Avoidance
+	(*UpdateProxyRequest)(nil),          // 62: controlplane.v1.UpdateProxyRequest
+	(*ListWorkersRequest)(nil),          // 63: controlplane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),         // 64: controlplane.v1.ListWorkersResponse
+	(*WorkerStatus)(nil),                // 65: controlplane.v1.WorkerStatus
+	(*BeginDrainRequest)(nil),           // 66: controlplane.v1.BeginDrainRequest
+	(*DrainTicket)(nil),                 // 67: controlplane.v1.DrainTicket
+	(*ExtractRequest)(nil),              // 68: controlplane.v1.ExtractRequest
+	(*ExtractResponse)(nil),             // 69: controlplane.v1.ExtractResponse
+	(*ExtractedProxy)(nil),              // 70: controlplane.v1.ExtractedProxy
+	(*GetAvailabilityRequest)(nil),      // 71: controlplane.v1.GetAvailabilityRequest
+	(*GetAvailabilityResponse)(nil),     // 72: controlplane.v1.GetAvailabilityResponse
+	(*UpstreamAvailability)(nil),        // 73: controlplane.v1.UpstreamAvailability
+	(*SourceStatus)(nil),                // 74: controlplane.v1.SourceStatus
+	nil,                                 // 75: controlplane.v1.Proxy.LabelsEntry
+	nil,                                 // 76: controlplane.v1.CheckTask.LabelsEntry
+	nil,                                 // 77: controlplane.v1.ExtractRequest.LabelsEntry
+	nil,                                 // 78: controlplane.v1.UpstreamAvailability.ByStateEntry
+	nil,                                 // 79: controlplane.v1.UpstreamAvailability.ExcludedEntry
+	nil,                                 // 80: controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	(*durationpb.Duration)(nil),         // 81: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),       // 82: google.protobuf.Timestamp
+	(*v1.Plan)(nil),                     // 83: dona.v1.Plan
+	(*structpb.Struct)(nil),             // 84: google.protobuf.Struct
 }
 var file_controlplane_v1_controlplane_proto_depIdxs = []int32{
-	77,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
-	77,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
-	77,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
-	77,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
-	17,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
-	19,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
-	78,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
-	78,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
-	20,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
-	25,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
-	27,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
-	18,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
-	77,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
-	78,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
-	78,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
-	20,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
-	25,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
-	27,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
-	26,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
-	18,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
-	21,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
-	22,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
-	79,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
+	81,  // 0: controlplane.v1.RegisterWorkerResponse.max_stale_age:type_name -> google.protobuf.Duration
+	81,  // 1: controlplane.v1.RegisterWorkerResponse.session_ttl:type_name -> google.protobuf.Duration
+	81,  // 2: controlplane.v1.RegisterWorkerResponse.runtime_interval:type_name -> google.protobuf.Duration
+	81,  // 3: controlplane.v1.RegisterWorkerResponse.safety_margin:type_name -> google.protobuf.Duration
+	19,  // 4: controlplane.v1.SnapshotUpdate.full:type_name -> controlplane.v1.WorkerSnapshot
+	21,  // 5: controlplane.v1.SnapshotUpdate.delta:type_name -> controlplane.v1.SnapshotDelta
+	82,  // 6: controlplane.v1.WorkerSnapshot.generated_at:type_name -> google.protobuf.Timestamp
+	82,  // 7: controlplane.v1.WorkerSnapshot.valid_until:type_name -> google.protobuf.Timestamp
+	22,  // 8: controlplane.v1.WorkerSnapshot.routings:type_name -> controlplane.v1.Routing
+	27,  // 9: controlplane.v1.WorkerSnapshot.proxies:type_name -> controlplane.v1.Proxy
+	29,  // 10: controlplane.v1.WorkerSnapshot.credentials:type_name -> controlplane.v1.Credential
+	20,  // 11: controlplane.v1.WorkerSnapshot.outage_grace:type_name -> controlplane.v1.OutageGrace
+	81,  // 12: controlplane.v1.OutageGrace.duration:type_name -> google.protobuf.Duration
+	82,  // 13: controlplane.v1.SnapshotDelta.generated_at:type_name -> google.protobuf.Timestamp
+	82,  // 14: controlplane.v1.SnapshotDelta.valid_until:type_name -> google.protobuf.Timestamp
+	22,  // 15: controlplane.v1.SnapshotDelta.routings:type_name -> controlplane.v1.Routing
+	27,  // 16: controlplane.v1.SnapshotDelta.upsert_proxies:type_name -> controlplane.v1.Proxy
+	29,  // 17: controlplane.v1.SnapshotDelta.upsert_credentials:type_name -> controlplane.v1.Credential
+	28,  // 18: controlplane.v1.SnapshotDelta.removed_credentials:type_name -> controlplane.v1.CredentialRef
+	20,  // 19: controlplane.v1.SnapshotDelta.outage_grace:type_name -> controlplane.v1.OutageGrace
+	23,  // 20: controlplane.v1.Routing.match:type_name -> controlplane.v1.RoutingMatch
+	24,  // 21: controlplane.v1.Routing.upstreams:type_name -> controlplane.v1.UpstreamRef
+	83,  // 22: controlplane.v1.Routing.plan:type_name -> dona.v1.Plan
 	0,   // 23: controlplane.v1.Routing.on_unavailable:type_name -> controlplane.v1.OnUnavailable
-	77,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
-	23,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
+	81,  // 24: controlplane.v1.Routing.wait_timeout:type_name -> google.protobuf.Duration
+	25,  // 25: controlplane.v1.Routing.target_policy:type_name -> controlplane.v1.TargetPolicy
 	1,   // 26: controlplane.v1.Routing.resolve:type_name -> controlplane.v1.Resolve
-	24,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
-	77,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
+	26,  // 27: controlplane.v1.Routing.stickiness:type_name -> controlplane.v1.Stickiness
+	81,  // 28: controlplane.v1.Routing.ban_duration:type_name -> google.protobuf.Duration
 	5,   // 29: controlplane.v1.Stickiness.mode:type_name -> controlplane.v1.Stickiness.Mode
-	77,  // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
-	77,  // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
+	81,  // 30: controlplane.v1.Stickiness.ttl:type_name -> google.protobuf.Duration
+	81,  // 31: controlplane.v1.Stickiness.idle:type_name -> google.protobuf.Duration
 	6,   // 32: controlplane.v1.Proxy.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	78,  // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
-	78,  // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
+	82,  // 33: controlplane.v1.Proxy.expires_at:type_name -> google.protobuf.Timestamp
+	82,  // 34: controlplane.v1.Proxy.usable_until:type_name -> google.protobuf.Timestamp
 	2,   // 35: controlplane.v1.Proxy.health:type_name -> controlplane.v1.Health
-	72,  // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
-	78,  // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
-	31,  // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
-	34,  // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
-	8,   // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
+	75,  // 36: controlplane.v1.Proxy.labels:type_name -> controlplane.v1.Proxy.LabelsEntry
+	82,  // 37: controlplane.v1.ReportRuntimeRequest.observed_at:type_name -> google.protobuf.Timestamp
+	33,  // 38: controlplane.v1.ReportRuntimeRequest.counters:type_name -> controlplane.v1.RuntimeCounter
+	36,  // 39: controlplane.v1.OutcomeBatch.outcomes:type_name -> controlplane.v1.Outcome
+	9,   // 40: controlplane.v1.Outcome.stage:type_name -> controlplane.v1.Outcome.Stage
 	3,   // 41: controlplane.v1.Outcome.error_class:type_name -> controlplane.v1.ErrorClass
-	7,   // 42: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
-	4,   // 43: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
-	39,  // 44: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
-	4,   // 45: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
-	4,   // 46: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
-	25,  // 47: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
-	27,  // 48: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
-	78,  // 49: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
-	77,  // 50: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
-	80,  // 51: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
-	73,  // 52: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
-	44,  // 53: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
-	4,   // 54: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
-	9,   // 55: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
-	3,   // 56: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
-	78,  // 57: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
-	6,   // 58: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	46,  // 59: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
-	22,  // 60: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
-	80,  // 61: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
-	77,  // 62: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
-	58,  // 63: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
-	25,  // 64: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
-	10,  // 65: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
-	78,  // 66: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
-	11,  // 67: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
-	62,  // 68: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
-	78,  // 69: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
-	12,  // 70: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
-	6,   // 71: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
-	77,  // 72: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
-	74,  // 73: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
-	67,  // 74: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
-	25,  // 75: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
-	27,  // 76: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
-	70,  // 77: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
-	75,  // 78: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
-	71,  // 79: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
-	76,  // 80: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
-	78,  // 81: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
-	13,  // 82: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
-	15,  // 83: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
-	28,  // 84: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
-	30,  // 85: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
-	33,  // 86: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
-	36,  // 87: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
-	38,  // 88: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
-	41,  // 89: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
-	43,  // 90: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
-	47,  // 91: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
-	49,  // 92: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
-	52,  // 93: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
-	53,  // 94: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
-	54,  // 95: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
-	56,  // 96: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
-	60,  // 97: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
-	63,  // 98: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
-	59,  // 99: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
-	65,  // 100: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
-	68,  // 101: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
-	14,  // 102: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
-	16,  // 103: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
-	29,  // 104: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
-	32,  // 105: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
-	35,  // 106: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
-	37,  // 107: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
-	40,  // 108: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
-	42,  // 109: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
-	45,  // 110: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
-	48,  // 111: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
-	50,  // 112: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
-	51,  // 113: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
-	51,  // 114: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
-	55,  // 115: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
-	57,  // 116: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
-	61,  // 117: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
-	64,  // 118: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
-	58,  // 119: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
-	66,  // 120: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
-	69,  // 121: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
-	102, // [102:122] is the sub-list for method output_type
-	82,  // [82:102] is the sub-list for method input_type
-	82,  // [82:82] is the sub-list for extension type_name
-	82,  // [82:82] is the sub-list for extension extendee
-	0,   // [0:82] is the sub-list for field type_name
+	8,   // 42: controlplane.v1.Outcome.verdict:type_name -> controlplane.v1.Outcome.Verdict
+	7,   // 43: controlplane.v1.Outcome.request:type_name -> controlplane.v1.Outcome.Request
+	4,   // 44: controlplane.v1.RegisterCheckerRequest.levels:type_name -> controlplane.v1.CheckLevel
+	41,  // 45: controlplane.v1.RegisterCheckerRequest.probes:type_name -> controlplane.v1.ProbePlugin
+	4,   // 46: controlplane.v1.StreamCheckTasksRequest.levels:type_name -> controlplane.v1.CheckLevel
+	4,   // 47: controlplane.v1.CheckTask.level:type_name -> controlplane.v1.CheckLevel
+	27,  // 48: controlplane.v1.CheckTask.proxy:type_name -> controlplane.v1.Proxy
+	29,  // 49: controlplane.v1.CheckTask.credential:type_name -> controlplane.v1.Credential
+	82,  // 50: controlplane.v1.CheckTask.deadline:type_name -> google.protobuf.Timestamp
+	81,  // 51: controlplane.v1.CheckTask.timeout:type_name -> google.protobuf.Duration
+	84,  // 52: controlplane.v1.CheckTask.probe_config:type_name -> google.protobuf.Struct
+	76,  // 53: controlplane.v1.CheckTask.labels:type_name -> controlplane.v1.CheckTask.LabelsEntry
+	46,  // 54: controlplane.v1.ReportObservationsRequest.observations:type_name -> controlplane.v1.HealthObservation
+	4,   // 55: controlplane.v1.HealthObservation.level:type_name -> controlplane.v1.CheckLevel
+	10,  // 56: controlplane.v1.HealthObservation.result:type_name -> controlplane.v1.HealthObservation.Result
+	3,   // 57: controlplane.v1.HealthObservation.error_class:type_name -> controlplane.v1.ErrorClass
+	82,  // 58: controlplane.v1.HealthObservation.observed_at:type_name -> google.protobuf.Timestamp
+	6,   // 59: controlplane.v1.HealthObservation.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	48,  // 60: controlplane.v1.ReportObservationsResponse.receipts:type_name -> controlplane.v1.ObservationReceipt
+	24,  // 61: controlplane.v1.SetRoutingRequest.upstreams:type_name -> controlplane.v1.UpstreamRef
+	84,  // 62: controlplane.v1.SetRoutingRequest.strategy_config:type_name -> google.protobuf.Struct
+	81,  // 63: controlplane.v1.ImportProxiesRequest.ttl:type_name -> google.protobuf.Duration
+	60,  // 64: controlplane.v1.ListProxiesResponse.proxies:type_name -> controlplane.v1.ProxyStatus
+	27,  // 65: controlplane.v1.ProxyStatus.proxy:type_name -> controlplane.v1.Proxy
+	11,  // 66: controlplane.v1.ProxyStatus.state:type_name -> controlplane.v1.ProxyStatus.State
+	82,  // 67: controlplane.v1.ProxyStatus.last_checked_at:type_name -> google.protobuf.Timestamp
+	61,  // 68: controlplane.v1.ProxyStatus.avoided:type_name -> controlplane.v1.Avoidance
+	12,  // 69: controlplane.v1.Avoidance.kind:type_name -> controlplane.v1.Avoidance.Kind
+	82,  // 70: controlplane.v1.Avoidance.until:type_name -> google.protobuf.Timestamp
+	13,  // 71: controlplane.v1.UpdateProxyRequest.action:type_name -> controlplane.v1.UpdateProxyRequest.Action
+	65,  // 72: controlplane.v1.ListWorkersResponse.workers:type_name -> controlplane.v1.WorkerStatus
+	82,  // 73: controlplane.v1.WorkerStatus.session_expires_at:type_name -> google.protobuf.Timestamp
+	14,  // 74: controlplane.v1.DrainTicket.state:type_name -> controlplane.v1.DrainTicket.State
+	6,   // 75: controlplane.v1.ExtractRequest.protocol:type_name -> controlplane.v1.Proxy.Protocol
+	81,  // 76: controlplane.v1.ExtractRequest.min_remaining:type_name -> google.protobuf.Duration
+	77,  // 77: controlplane.v1.ExtractRequest.labels:type_name -> controlplane.v1.ExtractRequest.LabelsEntry
+	70,  // 78: controlplane.v1.ExtractResponse.proxies:type_name -> controlplane.v1.ExtractedProxy
+	27,  // 79: controlplane.v1.ExtractedProxy.proxy:type_name -> controlplane.v1.Proxy
+	29,  // 80: controlplane.v1.ExtractedProxy.credential:type_name -> controlplane.v1.Credential
+	73,  // 81: controlplane.v1.GetAvailabilityResponse.upstreams:type_name -> controlplane.v1.UpstreamAvailability
+	78,  // 82: controlplane.v1.UpstreamAvailability.by_state:type_name -> controlplane.v1.UpstreamAvailability.ByStateEntry
+	74,  // 83: controlplane.v1.UpstreamAvailability.source:type_name -> controlplane.v1.SourceStatus
+	79,  // 84: controlplane.v1.UpstreamAvailability.excluded:type_name -> controlplane.v1.UpstreamAvailability.ExcludedEntry
+	80,  // 85: controlplane.v1.UpstreamAvailability.banned_by_site:type_name -> controlplane.v1.UpstreamAvailability.BannedBySiteEntry
+	82,  // 86: controlplane.v1.SourceStatus.read_at:type_name -> google.protobuf.Timestamp
+	15,  // 87: controlplane.v1.WorkerControlPlane.RegisterWorker:input_type -> controlplane.v1.RegisterWorkerRequest
+	17,  // 88: controlplane.v1.WorkerControlPlane.WatchSnapshots:input_type -> controlplane.v1.WatchSnapshotsRequest
+	30,  // 89: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:input_type -> controlplane.v1.AcknowledgeSnapshotRequest
+	32,  // 90: controlplane.v1.WorkerControlPlane.ReportRuntime:input_type -> controlplane.v1.ReportRuntimeRequest
+	35,  // 91: controlplane.v1.WorkerControlPlane.ReportOutcomes:input_type -> controlplane.v1.OutcomeBatch
+	38,  // 92: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:input_type -> controlplane.v1.AcknowledgeDrainRequest
+	40,  // 93: controlplane.v1.CheckerControlPlane.RegisterChecker:input_type -> controlplane.v1.RegisterCheckerRequest
+	43,  // 94: controlplane.v1.CheckerControlPlane.StreamCheckTasks:input_type -> controlplane.v1.StreamCheckTasksRequest
+	45,  // 95: controlplane.v1.CheckerControlPlane.ReportObservations:input_type -> controlplane.v1.ReportObservationsRequest
+	49,  // 96: controlplane.v1.PoolAdmin.PublishConfig:input_type -> controlplane.v1.PublishConfigRequest
+	51,  // 97: controlplane.v1.PoolAdmin.GetConfig:input_type -> controlplane.v1.GetConfigRequest
+	54,  // 98: controlplane.v1.PoolAdmin.SetUpstreamEnabled:input_type -> controlplane.v1.SetUpstreamEnabledRequest
+	55,  // 99: controlplane.v1.PoolAdmin.SetRouting:input_type -> controlplane.v1.SetRoutingRequest
+	56,  // 100: controlplane.v1.PoolAdmin.ImportProxies:input_type -> controlplane.v1.ImportProxiesRequest
+	58,  // 101: controlplane.v1.PoolAdmin.ListProxies:input_type -> controlplane.v1.ListProxiesRequest
+	63,  // 102: controlplane.v1.PoolAdmin.ListWorkers:input_type -> controlplane.v1.ListWorkersRequest
+	66,  // 103: controlplane.v1.PoolAdmin.BeginDrain:input_type -> controlplane.v1.BeginDrainRequest
+	62,  // 104: controlplane.v1.PoolAdmin.UpdateProxy:input_type -> controlplane.v1.UpdateProxyRequest
+	68,  // 105: controlplane.v1.PoolAdmin.Extract:input_type -> controlplane.v1.ExtractRequest
+	71,  // 106: controlplane.v1.PoolAdmin.GetAvailability:input_type -> controlplane.v1.GetAvailabilityRequest
+	16,  // 107: controlplane.v1.WorkerControlPlane.RegisterWorker:output_type -> controlplane.v1.RegisterWorkerResponse
+	18,  // 108: controlplane.v1.WorkerControlPlane.WatchSnapshots:output_type -> controlplane.v1.SnapshotUpdate
+	31,  // 109: controlplane.v1.WorkerControlPlane.AcknowledgeSnapshot:output_type -> controlplane.v1.AcknowledgeSnapshotResponse
+	34,  // 110: controlplane.v1.WorkerControlPlane.ReportRuntime:output_type -> controlplane.v1.ReportRuntimeResponse
+	37,  // 111: controlplane.v1.WorkerControlPlane.ReportOutcomes:output_type -> controlplane.v1.ReportOutcomesResponse
+	39,  // 112: controlplane.v1.WorkerControlPlane.AcknowledgeDrain:output_type -> controlplane.v1.AcknowledgeDrainResponse
+	42,  // 113: controlplane.v1.CheckerControlPlane.RegisterChecker:output_type -> controlplane.v1.RegisterCheckerResponse
+	44,  // 114: controlplane.v1.CheckerControlPlane.StreamCheckTasks:output_type -> controlplane.v1.CheckTask
+	47,  // 115: controlplane.v1.CheckerControlPlane.ReportObservations:output_type -> controlplane.v1.ReportObservationsResponse
+	50,  // 116: controlplane.v1.PoolAdmin.PublishConfig:output_type -> controlplane.v1.PublishConfigResponse
+	52,  // 117: controlplane.v1.PoolAdmin.GetConfig:output_type -> controlplane.v1.GetConfigResponse
+	53,  // 118: controlplane.v1.PoolAdmin.SetUpstreamEnabled:output_type -> controlplane.v1.PoolRevision
+	53,  // 119: controlplane.v1.PoolAdmin.SetRouting:output_type -> controlplane.v1.PoolRevision
+	57,  // 120: controlplane.v1.PoolAdmin.ImportProxies:output_type -> controlplane.v1.ImportProxiesResponse
+	59,  // 121: controlplane.v1.PoolAdmin.ListProxies:output_type -> controlplane.v1.ListProxiesResponse
+	64,  // 122: controlplane.v1.PoolAdmin.ListWorkers:output_type -> controlplane.v1.ListWorkersResponse
+	67,  // 123: controlplane.v1.PoolAdmin.BeginDrain:output_type -> controlplane.v1.DrainTicket
+	60,  // 124: controlplane.v1.PoolAdmin.UpdateProxy:output_type -> controlplane.v1.ProxyStatus
+	69,  // 125: controlplane.v1.PoolAdmin.Extract:output_type -> controlplane.v1.ExtractResponse
+	72,  // 126: controlplane.v1.PoolAdmin.GetAvailability:output_type -> controlplane.v1.GetAvailabilityResponse
+	107, // [107:127] is the sub-list for method output_type
+	87,  // [87:107] is the sub-list for method input_type
+	87,  // [87:87] is the sub-list for extension type_name
+	87,  // [87:87] is the sub-list for extension extendee
+	0,   // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_controlplane_v1_controlplane_proto_init() }
@@ -6046,8 +6453,8 @@ func file_controlplane_v1_controlplane_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controlplane_v1_controlplane_proto_rawDesc), len(file_controlplane_v1_controlplane_proto_rawDesc)),
-			NumEnums:      13,
-			NumMessages:   64,
+			NumEnums:      15,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

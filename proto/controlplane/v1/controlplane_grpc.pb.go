@@ -120,14 +120,15 @@ type WorkerControlPlaneClient interface {
 	// last accepted sequence. Each batch is fenced separately by (session_id, sequence,
 	// digest): a replay is accepted and counted once. If a batch is rejected, earlier
 	// batches remain accepted. Outcomes can trigger earlier health checks and mark a
-	// proxy as suspect or restore it; they are not stored.
+	// proxy as suspect or restore it. They are not stored, but the call returns only after
+	// they were added to the totals (PoolTraffic), which can take a quarter of a second.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
 	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
 	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
 	//     verdict or error class, a status other than 0 or 100 to 599, or a target_host
-	//     over 253 bytes.
+	//     over 253 bytes or with control characters.
 	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
 	//     session; the number of outcomes exceeds this host's limit (register again to get
 	//     max_outcome_batch).
@@ -335,14 +336,15 @@ type WorkerControlPlaneServer interface {
 	// last accepted sequence. Each batch is fenced separately by (session_id, sequence,
 	// digest): a replay is accepted and counted once. If a batch is rejected, earlier
 	// batches remain accepted. Outcomes can trigger earlier health checks and mark a
-	// proxy as suspect or restore it; they are not stored.
+	// proxy as suspect or restore it. They are not stored, but the call returns only after
+	// they were added to the totals (PoolTraffic), which can take a quarter of a second.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: worker_id or session_id is invalid or differs from the first
 	//     batch; sequence is 0; a batch is empty or has more than 512 outcomes; an outcome
 	//     has an invalid proxy_id (direct requests have none) or routing, an unknown stage,
 	//     verdict or error class, a status other than 0 or 100 to 599, or a target_host
-	//     over 253 bytes.
+	//     over 253 bytes or with control characters.
 	//   - FAILED_PRECONDITION: session_id has expired or is not the worker's current
 	//     session; the number of outcomes exceeds this host's limit (register again to get
 	//     max_outcome_batch).
@@ -986,7 +988,8 @@ type PoolAdminClient interface {
 	// Only available, unassigned proxies with enough remaining lifetime are eligible. A
 	// caller that repeats a request with the same idempotency_key gets the same response
 	// for 24 h. If fewer than count are eligible, the response reports a shortfall and
-	// workers release some proxies in the background.
+	// workers release some proxies in the background. For a routing, proxies that are
+	// banned there are chosen last.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not
@@ -1270,7 +1273,8 @@ type PoolAdminServer interface {
 	// Only available, unassigned proxies with enough remaining lifetime are eligible. A
 	// caller that repeats a request with the same idempotency_key gets the same response
 	// for 24 h. If fewer than count are eligible, the response reports a shortfall and
-	// workers release some proxies in the background.
+	// workers release some proxies in the background. For a routing, proxies that are
+	// banned there are chosen last.
 	//
 	// Errors:
 	//   - INVALID_ARGUMENT: idempotency_key is not 1 to 128 printable ASCII characters; not

@@ -907,6 +907,7 @@ type RuntimeCounters struct {
 	Active        []uint32               `protobuf:"varint,3,rep,packed,name=active,proto3" json:"active,omitempty"`     // of each of ids
 	Reserved      []uint32               `protobuf:"varint,4,rep,packed,name=reserved,proto3" json:"reserved,omitempty"` // the same; none = all are 0
 	Draining      []uint32               `protobuf:"varint,5,rep,packed,name=draining,proto3" json:"draining,omitempty"` // places in ids
+	Sessions      []uint32               `protobuf:"varint,6,rep,packed,name=sessions,proto3" json:"sessions,omitempty"` // of each of ids; none = all are 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,6 +973,13 @@ func (x *RuntimeCounters) GetReserved() []uint32 {
 func (x *RuntimeCounters) GetDraining() []uint32 {
 	if x != nil {
 		return x.Draining
+	}
+	return nil
+}
+
+func (x *RuntimeCounters) GetSessions() []uint32 {
+	if x != nil {
+		return x.Sessions
 	}
 	return nil
 }
@@ -1697,13 +1705,14 @@ const file_state_v1_pool_proto_rawDesc = "" +
 	"acceptedMs\x12\x1a\n" +
 	"\bcounters\x18\a \x01(\fR\bcounters\x12\x1a\n" +
 	"\bdraining\x18\b \x01(\bR\bdraining\x12,\n" +
-	"\x12released_proxy_ids\x18\t \x03(\tR\x10releasedProxyIds\"\xb0\x01\n" +
+	"\x12released_proxy_ids\x18\t \x03(\tR\x10releasedProxyIds\"\xcc\x01\n" +
 	"\x0fRuntimeCounters\x12;\n" +
 	"\bcounters\x18\x01 \x03(\v2\x1f.controlplane.v1.RuntimeCounterR\bcounters\x12\x10\n" +
 	"\x03ids\x18\x02 \x01(\fR\x03ids\x12\x16\n" +
 	"\x06active\x18\x03 \x03(\rR\x06active\x12\x1a\n" +
 	"\breserved\x18\x04 \x03(\rR\breserved\x12\x1a\n" +
-	"\bdraining\x18\x05 \x03(\rR\bdraining\"c\n" +
+	"\bdraining\x18\x05 \x03(\rR\bdraining\x12\x1a\n" +
+	"\bsessions\x18\x06 \x03(\rR\bsessions\"c\n" +
 	"\x0eWorkerOutcomes\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x1a\n" +
