@@ -7,11 +7,11 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// maxCrashes is how many crashes are kept per service.
-const maxCrashes = 256
+const maxCrashes = verdict.MaxLoggedCrashes
 
 func crashesKey(service string) string { return "svc/" + service + "/crashes" }
 

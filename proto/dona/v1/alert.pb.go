@@ -41,6 +41,7 @@ const (
 	Alert_KIND_SUCCESSOR_FAILING   Alert_Kind = 14 // a promoted variant fails requests, on no particular route
 	Alert_KIND_ROLLBACK_UNDONE     Alert_Kind = 15 // a variant that was rolled back serves again
 	Alert_KIND_RELEASE             Alert_Kind = 16 // in HostStatus: all alarms of a service's release, which its summary describes
+	Alert_KIND_CRASHING            Alert_Kind = 17 // an endpoint of a promoted variant has crashed repeatedly
 )
 
 // Enum value maps for Alert_Kind.
@@ -63,6 +64,7 @@ var (
 		14: "KIND_SUCCESSOR_FAILING",
 		15: "KIND_ROLLBACK_UNDONE",
 		16: "KIND_RELEASE",
+		17: "KIND_CRASHING",
 	}
 	Alert_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":         0,
@@ -82,6 +84,7 @@ var (
 		"KIND_SUCCESSOR_FAILING":   14,
 		"KIND_ROLLBACK_UNDONE":     15,
 		"KIND_RELEASE":             16,
+		"KIND_CRASHING":            17,
 	}
 )
 
@@ -226,7 +229,7 @@ var File_dona_v1_alert_proto protoreflect.FileDescriptor
 
 const file_dona_v1_alert_proto_rawDesc = "" +
 	"\n" +
-	"\x13dona/v1/alert.proto\x12\adona.v1\"\x97\x05\n" +
+	"\x13dona/v1/alert.proto\x12\adona.v1\"\xaa\x05\n" +
 	"\x05Alert\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.dona.v1.Alert.KindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x18\n" +
@@ -238,7 +241,7 @@ const file_dona_v1_alert_proto_rawDesc = "" +
 	"difference\x18\a \x01(\tR\n" +
 	"difference\x12\x17\n" +
 	"\ago_back\x18\b \x01(\tR\x06goBack\x12\x16\n" +
-	"\x06source\x18\t \x01(\tR\x06source\"\x9f\x03\n" +
+	"\x06source\x18\t \x01(\tR\x06source\"\xb2\x03\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -258,7 +261,8 @@ const file_dona_v1_alert_proto_rawDesc = "" +
 	"\x16KIND_DEADLINE_EXCEEDED\x10\r\x12\x1a\n" +
 	"\x16KIND_SUCCESSOR_FAILING\x10\x0e\x12\x18\n" +
 	"\x14KIND_ROLLBACK_UNDONE\x10\x0f\x12\x10\n" +
-	"\fKIND_RELEASE\x10\x10B\x8d\x01\n" +
+	"\fKIND_RELEASE\x10\x10\x12\x11\n" +
+	"\rKIND_CRASHING\x10\x11B\x8d\x01\n" +
 	"\vcom.dona.v1B\n" +
 	"AlertProtoP\x01Z5github.com/dodona-project/dodona/proto/dona/v1;donav1\xa2\x02\x03DXX\xaa\x02\aDona.V1\xca\x02\aDona\\V1\xe2\x02\x13Dona\\V1\\GPBMetadata\xea\x02\bDona::V1b\x06proto3"
 

@@ -32,6 +32,7 @@ const (
 	Concern_KIND_CHECK_BREACHED     Concern_Kind = 4
 	Concern_KIND_CHECK_WITHOUT_DATA Concern_Kind = 5
 	Concern_KIND_TEST               Concern_Kind = 6 // it only has a warning
+	Concern_KIND_CRASHES            Concern_Kind = 7 // after the promotion; failed counts them, and detail has the latest cause
 )
 
 // Enum value maps for Concern_Kind.
@@ -44,6 +45,7 @@ var (
 		4: "KIND_CHECK_BREACHED",
 		5: "KIND_CHECK_WITHOUT_DATA",
 		6: "KIND_TEST",
+		7: "KIND_CRASHES",
 	}
 	Concern_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":        0,
@@ -53,6 +55,7 @@ var (
 		"KIND_CHECK_BREACHED":     4,
 		"KIND_CHECK_WITHOUT_DATA": 5,
 		"KIND_TEST":               6,
+		"KIND_CRASHES":            7,
 	}
 )
 
@@ -659,6 +662,7 @@ type Concern struct {
 	ControlOtherErrors uint32                 `protobuf:"varint,25,opt,name=control_other_errors,json=controlOtherErrors,proto3" json:"control_other_errors,omitempty"` // likewise, on the control
 	Routes             []string               `protobuf:"bytes,26,rep,name=routes,proto3" json:"routes,omitempty"`                                                      // without a subject: the routes that have the symptom, the worst first
 	Sampled            bool                   `protobuf:"varint,27,opt,name=sampled,proto3" json:"sampled,omitempty"`                                                   // the variant has had more such failures than the counts include
+	LatestUnix         int64                  `protobuf:"varint,28,opt,name=latest_unix,json=latestUnix,proto3" json:"latest_unix,omitempty"`                           // the latest failure or crash; hosts up to 0.8.0 write none
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -880,6 +884,13 @@ func (x *Concern) GetSampled() bool {
 		return x.Sampled
 	}
 	return false
+}
+
+func (x *Concern) GetLatestUnix() int64 {
+	if x != nil {
+		return x.LatestUnix
+	}
+	return 0
 }
 
 // An automatic rollback from a bake, after which the old version is evaluated in turn.
@@ -1210,7 +1221,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\rtrial_variant\x18\x04 \x01(\tR\ftrialVariant\x12-\n" +
 	"\bconcerns\x18\x05 \x03(\v2\x11.state.v1.ConcernR\bconcerns\x127\n" +
 	"\x18shared_outage_since_unix\x18\x06 \x01(\x03R\x15sharedOutageSinceUnix\x12,\n" +
-	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\xd1\a\n" +
+	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\x84\b\n" +
 	"\aConcern\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.state.v1.Concern.KindR\x04kind\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\x12\x18\n" +
@@ -1242,7 +1253,9 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\fother_errors\x18\x18 \x01(\rR\votherErrors\x120\n" +
 	"\x14control_other_errors\x18\x19 \x01(\rR\x12controlOtherErrors\x12\x16\n" +
 	"\x06routes\x18\x1a \x03(\tR\x06routes\x12\x18\n" +
-	"\asampled\x18\x1b \x01(\bR\asampled\"\x9a\x01\n" +
+	"\asampled\x18\x1b \x01(\bR\asampled\x12\x1f\n" +
+	"\vlatest_unix\x18\x1c \x01(\x03R\n" +
+	"latestUnix\"\xac\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -1252,7 +1265,8 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x13KIND_UNCAUGHT_ERROR\x10\x03\x12\x17\n" +
 	"\x13KIND_CHECK_BREACHED\x10\x04\x12\x1b\n" +
 	"\x17KIND_CHECK_WITHOUT_DATA\x10\x05\x12\r\n" +
-	"\tKIND_TEST\x10\x06B\n" +
+	"\tKIND_TEST\x10\x06\x12\x10\n" +
+	"\fKIND_CRASHES\x10\aB\n" +
 	"\n" +
 	"\b_go_back\"\xf8\x01\n" +
 	"\fBakeRollback\x12\x1d\n" +

@@ -57,9 +57,10 @@ type poll struct {
 	alarms    alarms
 	incidents []summary.Incident
 	seen      map[string]bool // the identities of both, and the topics of the incidents
+	folded    map[string]bool // the keys of the alarms that an incident stands for, unless they are already announced
 }
 
-func (n *Notifier) poll(ctx context.Context, topics *topicClock) (poll, error) {
+func (n *Notifier) poll(ctx context.Context, topics *topicClock, failovers *failoverClock) (poll, error) {
 	p := poll{alarms: alarms{}, seen: map[string]bool{}}
 	bySource, err := n.o.Active(ctx)
 	if n.Releases != nil {
@@ -72,6 +73,7 @@ func (n *Notifier) poll(ctx context.Context, topics *topicClock) (poll, error) {
 			p.alarms[fingerprint(source, a.Text)], p.seen[found.Identity] = found, true
 		}
 	}
+	p.folded = failovers.briefAmongCrashes(p.alarms, p.incidents)
 	for _, incident := range p.incidents {
 		p.seen[incidentKey(incident.Service)] = true
 		for _, t := range incident.Topics {
@@ -90,10 +92,11 @@ func (n *Notifier) WatchAlarms(ctx context.Context) {
 	var confirmed poll
 	var confirmedAt time.Time
 	var topics topicClock
+	var failovers failoverClock
 	// After a restart or a store outage, all hosts get time to confirm their alarms again.
 	connectedAt := time.Now()
 	for backoff.Sleep(ctx, alarmPoll) == nil {
-		active, err := n.poll(ctx, &topics)
+		active, err := n.poll(ctx, &topics, &failovers)
 		if err != nil {
 			connectedAt = time.Now()
 		}
@@ -133,7 +136,7 @@ func (n *Notifier) syncAlarms(tx store.Tx, active poll, resolve bool) error {
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(active.alarms)) {
-		if a := active.alarms[key]; !announced[a.Identity] && perSource[a.Source] < maxPerSource {
+		if a := active.alarms[key]; !announced[a.Identity] && !active.folded[key] && perSource[a.Source] < maxPerSource {
 			next.Alarms[key] = &statev1.AnnouncedAlarm{Source: a.Source, Text: a.Text, Identity: a.Identity, Service: a.Service, RaisedMs: now, SeenMs: now}
 			perSource[a.Source]++
 			if err := n.enqueue(tx, n.raisedEvent(tx, key, next.Alarms[key], active.incidents)); err != nil {

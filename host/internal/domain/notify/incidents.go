@@ -142,7 +142,7 @@ func (n *Notifier) resolvedEvent(tx store.ReadTx, key string, a *statev1.Announc
 // An outage always has its level, also without a release.
 func (n *Notifier) raisedEvent(tx store.ReadTx, key string, a *statev1.AnnouncedAlarm, incidents []summary.Incident) *event {
 	e := n.alarmEvent("raised", key, a)
-	isAboutServing := e.Service != "" && (a.Source == outageSource || a.Source == "last_resort")
+	isAboutServing := e.Service != "" && (a.Source == outageSource || a.Source == failoverSource)
 	hasIncident := slices.ContainsFunc(incidents, func(i summary.Incident) bool { return i.Service == e.Service })
 	if isAboutServing && !hasIncident {
 		e.Release = n.currentRelease(tx, e.Service, donav1.ReleaseSummary_LEVEL_WARNING)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -149,4 +150,42 @@ func TestFailoverAlarmHasTheSummaryForItsOwnRollout(t *testing.T) {
 	if e := n.raisedEvent(nil, "key", failover, nil); e.Release != nil {
 		t.Errorf("the alarm looks like good news: %+v", e.Release)
 	}
+}
+
+func TestBriefFailoversArePartOfAnIncidentAboutCrashes(t *testing.T) {
+	const raised, resolved = "shop: last_resort alarm raised", "shop: last_resort alarm resolved"
+	inWorld(t, func(w *world) {
+		a, _ := w.host("a", true)
+		var failedOver atomic.Bool
+		a.o.Alarms.Poll(failoverSource, func() []alarm.Alarm {
+			if !failedOver.Load() {
+				return nil
+			}
+			return []alarm.Alarm{{Service: "shop", Text: "service shop: traffic has failed over to v1"}}
+		})
+		failOver := func(d time.Duration) {
+			failedOver.Store(true)
+			time.Sleep(d)
+			failedOver.Store(false)
+		}
+		failOver(30 * time.Second)
+		w.expect(2*time.Minute, raised+","+resolved, "")
+
+		w.releases.current.Store(&summary.Incident{
+			Service: "shop", Texts: []string{"crashes"}, Crashing: true, Topics: []summary.Topic{{Key: "crashes"}},
+			Summary: &donav1.ReleaseSummary{Level: donav1.ReleaseSummary_LEVEL_WARNING, Headline: "crashes"},
+		})
+		for range 5 {
+			failOver(30 * time.Second)
+			time.Sleep(2 * time.Minute)
+		}
+		w.expect(0, "shop: rollout alarm raised: crashes", "")
+		failOver(3 * time.Minute)
+		w.expect(2*time.Minute, raised+","+resolved, "")
+
+		w.releases.fail("r1", donav1.ReleaseSummary_LEVEL_WARNING, "/a")
+		w.expect(time.Minute, "shop: rollout alarm raised: /a", "")
+		failOver(30 * time.Second)
+		w.expect(2*time.Minute, raised+","+resolved, "")
+	})
 }

@@ -34,6 +34,8 @@ type Incident struct {
 	Covered []Topic
 	// Lapsed is set for the result of Lapse.
 	Lapsed bool
+	// Crashing means that it includes repeated crashes.
+	Crashing bool
 
 	aboutRoutes bool
 	alone       *donav1.ReleaseSummary // about the fault's own release only; nil = Summary
@@ -55,6 +57,7 @@ func IncidentOf(in Input, texts []string) Incident {
 		earlier = nil
 	}
 	incident := Incident{Service: in.Status.GetService(), Release: in.Rollout.GetId(), Texts: texts}
+	incident.Crashing = len(in.allConcerns(isCrashing)) > 0
 	switch {
 	case earlier != nil && (fault == nil || earlier.level > fault.level):
 		fault, incident.alone = earlier, in.render(earlier, inherited, nil)

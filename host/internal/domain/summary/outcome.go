@@ -329,6 +329,8 @@ func (in *Input) noInstance() *finding {
 	case in.inStep() && in.runs(other):
 		f.level, f.now = warning, []string{"Dodona rolls back to " + other + " unless " + variant + " recovers"}
 		in.offerWayBack(f, other)
+	case in.runs(other) && in.keepsCrashing(variant): // that warning must not come and go with each restart
+		return nil
 	case in.runs(other):
 		f.level, f.now = warning, []string{"Requests fail over to " + other + ", unless the last resort is turned off"}
 		// After a switch, such as a return to an earlier version, the other one is what the operator has left.

@@ -26,8 +26,8 @@ func (in *Input) predecessorFindings() []*finding {
 	p := *in
 	p.earlier = true
 	return applicable(
-		p.undoneRollback, p.worseRoutes, p.failingSuccessor, p.breachedChecks, p.checksWithoutData,
-		p.sharedFaults, p.excusedRoutes, p.uncaughtErrors, p.endedFailures,
+		p.undoneRollback, p.recentCrashes, p.worseRoutes, p.failingSuccessor, p.breachedChecks, p.earlierCrashes, p.checksWithoutData,
+		p.sharedFaults, p.excusedRoutes, p.uncaughtErrors, p.endedCrashes, p.endedFailures,
 	)
 }
 

@@ -93,9 +93,9 @@ type finding struct {
 func (in *Input) findings() []*finding {
 	return applicable(
 		in.deferredWithdrawal, in.undoneRollback, in.noInstance,
-		in.worseRoutes, in.failingSuccessor, in.breachedChecks, in.outage,
+		in.recentCrashes, in.worseRoutes, in.failingSuccessor, in.breachedChecks, in.earlierCrashes, in.outage,
 		in.restoreBlocker, in.unknownWarning, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease,
-		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedFailures,
+		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedCrashes, in.endedFailures,
 		in.awaitedBoundary, in.boundaryOnStandby, in.progress,
 	)
 }

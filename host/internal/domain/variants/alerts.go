@@ -15,6 +15,7 @@ var alertKinds = map[statev1.Concern_Kind]donav1.Alert_Kind{
 	statev1.Concern_KIND_UNCAUGHT_ERROR:     donav1.Alert_KIND_UNCAUGHT_ERROR,
 	statev1.Concern_KIND_CHECK_BREACHED:     donav1.Alert_KIND_CHECK_BREACHED,
 	statev1.Concern_KIND_CHECK_WITHOUT_DATA: donav1.Alert_KIND_CHECK_WITHOUT_DATA,
+	statev1.Concern_KIND_CRASHES:            donav1.Alert_KIND_CRASHING,
 	statev1.Concern_KIND_TEST:               donav1.Alert_KIND_TEST_RUNNING,
 }
 

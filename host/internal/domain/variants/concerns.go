@@ -57,7 +57,7 @@ func (s suspicions) concernAbout(service string, r release, f judge.Finding, wal
 		Failed: uint32(counts.Failed), Worked: uint32(counts.Worked), ControlFailed: uint32(counts.OldFailed), ControlWorked: uint32(counts.OldWorked),
 		WorkedBefore: f.WorkedBefore, Recovered: f.Recovered, Shared: shared, Excuse: excuseFor(f),
 		Tested: r.testOf(f, wall) != nil && r.mayAct(failing), Obstacle: r.obstacleFor(failing),
-		OtherErrors: uint32(counts.Other), ControlOtherErrors: uint32(counts.OldOther), Sampled: f.Sampled,
+		OtherErrors: uint32(counts.Other), ControlOtherErrors: uint32(counts.OldOther), Sampled: f.Sampled, LatestUnix: f.Latest.Unix(),
 	}
 	if c.Tested {
 		c.Control = r.controlOf(failing)

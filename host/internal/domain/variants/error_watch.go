@@ -31,8 +31,9 @@ func (r release) newErrors(record apperrors.Record, now time.Time) []*statev1.St
 	return found[:min(len(found), maxWarnings)]
 }
 
-// warnAboutErrors adds a warning for each error, and keeps the release's earlier variants.
+// warnAboutErrors adds a warning for repeated crashes and for each error, and keeps the release's earlier variants.
 func (s suspicions) warnAboutErrors(service string, r release, errors []*statev1.StoredError, now time.Time) {
+	s.warnAboutCrashes(service, r, now)
 	for _, e := range errors {
 		warning := fmt.Sprintf("%s prints a new uncaught error: %s; count: %d, and none on %s",
 			r.Variant, uncaught.Describe(e.Error), e.Error.GetCount(), r.Earlier[0])

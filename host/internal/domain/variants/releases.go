@@ -50,6 +50,7 @@ type release struct {
 	deadline      time.Time // until then, a warning keeps the earlier variants running
 	// gateReplaced means that a user's plugin has promoted it, so the host acts only on server errors.
 	gateReplaced bool
+	crashes      verdict.LateCrashes
 
 	// Only for messages:
 	predecessor string // the variant that it replaced, unless a migration has made that unsuitable
@@ -100,6 +101,9 @@ func (m *Manager) releases(tx store.ReadTx, l *lineup, bake *statev1.BakeEvidenc
 		if !mayMove {
 			r.onlyWarns = "a deployment, rollback or restore is in progress"
 		}
+		var crashesErr error
+		r.crashes, crashesErr = m.crashesSincePromotion(tx, l, r)
+		err = cmp.Or(err, crashesErr)
 		all[i] = r
 	}
 	return all, cmp.Or(err, standbyErr, canaryErr, moveErr)
