@@ -45,6 +45,9 @@ type Assessment struct {
 	People uint64 `json:"people,omitempty"`
 	// Failed is the requests that Compared leaves out because they failed. Only messages use it.
 	Failed uint64 `json:"failed,omitempty"`
+	// StableRequests and StableFailed are set with Failed, and count stable's requests in the same periods.
+	StableRequests uint64 `json:"stable_requests,omitempty"`
+	StableFailed   uint64 `json:"stable_failed,omitempty"`
 }
 
 const (
@@ -95,7 +98,7 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	}
 	reply.State, err = a.encode()
 	if len(reply.State) > maxStateLen { // the host would discard all of it
-		a.Failed = 0
+		a.Failed, a.StableRequests, a.StableFailed = 0, 0, 0
 		reply.State, err = a.encode()
 	}
 	return reply, err
@@ -216,9 +219,14 @@ func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 			counterparts := 2 * p.GetStable().GetRequests() * max(1, share/(FullShare-share))
 			a.Compared += min(p.GetCanary().GetRequests()-find(p.GetCanary(), classify.Failure).GetRequests(), counterparts)
 			a.Failed += find(p.GetCanary(), classify.Failure).GetRequests()
+			a.StableRequests += p.GetStable().GetRequests()
+			a.StableFailed += find(p.GetStable(), classify.Failure).GetRequests()
 			clients += p.GetCanary().GetClients()
 		}
 		a.ComparedClients += min(clients, t.GetCanary().GetClients())
+	}
+	if a.Failed == 0 {
+		a.StableRequests, a.StableFailed = 0, 0
 	}
 	if a.Sticky {
 		a.People = min(a.ComparedClients, a.Compared) // some clients may have no request that was compared

@@ -43,6 +43,7 @@ type Call struct {
 	Route, Code  string
 	Symptom      classify.Symptom
 	Latency      time.Duration // 0 = not measured
+	Ended        time.Time     // by the caller's clock
 
 	judge.Note
 
