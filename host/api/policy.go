@@ -231,6 +231,8 @@ var Policy = map[string]Rule{
 	controlplanev1.PoolAdmin_Extract_FullMethodName:            {Roles: admins, MaxBytes: smallMessage, Rate: 1_000, Burst: 4_000, Class: Control},
 	controlplanev1.PoolAdmin_GetAvailability_FullMethodName:    admin(Viewer),
 
+	controlplanev1.PoolTraffic_GetTraffic_FullMethodName: allServices(Viewer),
+
 	donav1.HostAdmin_ListPlugins_FullMethodName:    admin(Viewer),
 	donav1.HostAdmin_ReloadPlugin_FullMethodName:   pluginReload(),
 	donav1.HostAdmin_ResetPlugin_FullMethodName:    admin(),

@@ -119,6 +119,7 @@ func NewEdge(o Options) (*Edge, error) {
 		controlplanev1.RegisterWorkerControlPlaneServer(server, controlplanev1.UnimplementedWorkerControlPlaneServer{})
 		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
+	controlplanev1.RegisterPoolTrafficServer(both, newPoolTrafficServer(o.PoolAdmin))
 	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
 	donav1.RegisterFlagsServer(both, &flagsServer{c: o.ControlPlane})
 	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))

@@ -57,7 +57,11 @@ func (s *WorkerControlPlane) RegisterWorker(ctx context.Context, req *controlpla
 	if err := ownWorker(ctx, req.WorkerId); err != nil {
 		return nil, err
 	}
-	return s.Fleet.Register(ctx, req)
+	resp, err := s.Fleet.Register(ctx, req)
+	if resp != nil {
+		resp.KeepsTotals = totalsOf(s.Fleet) != nil
+	}
+	return resp, err
 }
 
 // WatchSnapshots streams a worker's snapshots.
@@ -132,7 +136,11 @@ func (s *WorkerControlPlane) ReportRuntime(ctx context.Context, req *controlplan
 	if err := ownWorker(ctx, req.WorkerId); err != nil {
 		return nil, err
 	}
-	return s.Fleet.ReportRuntime(ctx, actor(ctx), req)
+	resp, err := s.Fleet.ReportRuntime(ctx, actor(ctx), req)
+	if resp != nil {
+		resp.KeepsTotals = totalsOf(s.Fleet) != nil
+	}
+	return resp, err
 }
 
 // repeated finds the first counter of a proxy that has one before it. Those of most
@@ -160,31 +168,53 @@ func repeated(counters []*controlplanev1.RuntimeCounter) (i int, twice bool) {
 // ReportOutcomes takes a few batches of outcomes of one worker's session.
 func (s *WorkerControlPlane) ReportOutcomes(stream controlplanev1.WorkerControlPlane_ReportOutcomesServer) error {
 	resp := &controlplanev1.ReportOutcomesResponse{}
-	var first *controlplanev1.OutcomeBatch
-	for n := 0; ; n++ {
-		b, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return stream.SendAndClose(resp)
-		}
-		if err != nil {
+	batches, err := s.takeBatches(stream, resp)
+	if totals := totalsOf(s.Fleet); totals != nil {
+		// This error comes first, because the worker must keep the batches.
+		if err := totals.Count(stream.Context(), batches); err != nil {
 			return err
 		}
-		if n == limits.OutcomeBatches {
-			return refusal.New(refusal.Exhausted, "too many batches in one call (maximum %d); send the rest in a new call, after accepted sequence %d", limits.OutcomeBatches, resp.AcceptedSequence)
+	}
+	if err != nil {
+		return err
+	}
+	return stream.SendAndClose(resp)
+}
+
+// takeBatches receives a call's batches. It returns those that the worker will consider delivered,
+// also with an error.
+func (s *WorkerControlPlane) takeBatches(stream controlplanev1.WorkerControlPlane_ReportOutcomesServer, resp *controlplanev1.ReportOutcomesResponse) ([]*controlplanev1.OutcomeBatch, error) {
+	var taken []*controlplanev1.OutcomeBatch
+	var first *controlplanev1.OutcomeBatch
+	for {
+		b, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return taken, nil
+		}
+		if err != nil {
+			return taken, err
+		}
+		if len(taken) == limits.OutcomeBatches {
+			return taken, refusal.New(refusal.Exhausted, "too many batches in one call (maximum %d); send the rest in a new call, after accepted sequence %d", limits.OutcomeBatches, resp.AcceptedSequence)
 		}
 		if first == nil {
 			first = b
 		}
 		if err := s.checkBatch(first, b); err != nil {
-			return err
+			return taken, err
 		}
 		if err := ownWorker(stream.Context(), b.WorkerId); err != nil {
-			return err
+			return taken, err
 		}
 		accepted, err := s.Fleet.TakeOutcomes(stream.Context(), b)
-		if err != nil {
-			return err
+		if refusal.Is(err, refusal.Aborted) {
+			// A host accepted it before, but may have stopped before it stored the totals.
+			return append(taken, b), err
 		}
+		if err != nil {
+			return taken, err
+		}
+		taken = append(taken, b)
 		resp.AcceptedSequence = accepted
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
@@ -83,6 +84,14 @@ type extraction struct {
 	locked   int      // proxies whose credential this host does not have
 	short    int      // proxies that there were none of
 	searched []string // upstreams, the preferred one first
+	banned   []bannedProxy
+}
+
+// bannedProxy would do, but is given only if there are too few others.
+type bannedProxy struct {
+	upstream *poolconfig.Upstream
+	proxy    *statev1.ProxyState
+	bans     int // in the routing
 }
 
 func checkExtract(req *controlplanev1.ExtractRequest) error {
@@ -132,6 +141,7 @@ func CheckIdempotencyKey(key string) error {
 
 func (x *extraction) run(tx store.Tx) error {
 	x.answer, x.replayed, x.locked, x.short, x.searched = nil, false, 0, 0, nil
+	x.banned = nil
 	if done, err := x.replay(tx); done || err != nil {
 		return err
 	}
@@ -147,6 +157,12 @@ func (x *extraction) run(tx store.Tx) error {
 	out := &statev1.Extraction{Id: x.id, Actor: x.actor, Request: x.digest, Key: x.key, CreatedMs: now.UnixMilli()}
 	for _, u := range upstreams {
 		if err := x.search(tx, u, now, out); err != nil {
+			return err
+		}
+	}
+	slices.SortStableFunc(x.banned, func(a, b bannedProxy) int { return cmp.Compare(a.bans, b.bans) })
+	for _, b := range x.banned {
+		if err := x.give(tx, b.upstream, b.proxy, x.usableUntil(now), out); err != nil {
 			return err
 		}
 	}
@@ -228,6 +244,28 @@ func (x *extraction) sources(have *published) ([]*poolconfig.Upstream, error) {
 	return out, nil
 }
 
+// usableUntil is the time, in ms, up to which an extracted proxy must be usable.
+func (x *extraction) usableUntil(now time.Time) int64 {
+	return now.Add(x.req.MinRemaining.AsDuration()).UnixMilli() + 1
+}
+
+// candidates loads free proxies and, for a routing, their bans.
+func (x *extraction) candidates(tx store.Tx, entries []store.Entry) ([]*statev1.ProxyState, pooltotals.Avoided, error) {
+	if x.req.Routing == "" {
+		proxies, err := loadProxies(tx, entries)
+		return proxies, nil, err
+	}
+	if err := store.Fetch(tx, entries, proxyKey, pooltotals.AvoidedKey); err != nil {
+		return nil, nil, err
+	}
+	proxies, err := loadProxies(tx, entries)
+	if err != nil {
+		return nil, nil, err
+	}
+	avoided, err := pooltotals.LoadAvoided(tx, proxies)
+	return proxies, avoided, err
+}
+
 // search extracts what one upstream has of what is still to be found.
 func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, out *statev1.Extraction) error {
 	matches := func(s *statev1.ProxyState) bool { return hasLabels(u.Labels, s.Labels, x.req.Labels) }
@@ -235,7 +273,7 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 		return nil
 	}
 	x.searched = append(x.searched, u.Name)
-	until := now.Add(x.req.MinRemaining.AsDuration()).UnixMilli() + 1
+	until := x.usableUntil(now)
 	// What lasts longest is left: the score is when it ends.
 	for from, seen := uint64(until), 0; len(out.Proxies) < int(x.req.Count); {
 		most := 2 * (int(x.req.Count) - len(out.Proxies) + seen) // doubles, because few may match
@@ -246,12 +284,16 @@ func (x *extraction) search(tx store.Tx, u *poolconfig.Upstream, now time.Time, 
 		last := len(entries) < most
 		entries = entries[min(seen, len(entries)):]
 		seen += len(entries)
-		proxies, err := loadProxies(tx, entries)
+		proxies, avoided, err := x.candidates(tx, entries)
 		if err != nil {
 			return err
 		}
 		for _, s := range proxies {
 			if !matches(s) || slices.Contains(s.DeniedRoutings, x.req.Routing) {
+				continue
+			}
+			if n := avoided.Bans(s.Id, x.req.Routing); n > 0 {
+				x.banned = append(x.banned, bannedProxy{u, s, n})
 				continue
 			}
 			if err := x.give(tx, u, s, until, out); err != nil {

@@ -42,7 +42,7 @@ type metrics struct {
 	bytes       *prometheus.HistogramVec
 	counted     atomic.Pointer[counts]
 
-	workers, proxies, drains, age, entries, denied *prometheus.Desc
+	workers, proxies, drains, age, entries, denied, banned *prometheus.Desc
 }
 
 // counts are what the store held at one moment.
@@ -66,6 +66,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		workers: prometheus.NewDesc("dona_pool_workers", "Workers across all hosts, by state.", []string{"state"}, nil),
 		proxies: prometheus.NewDesc("dona_pool_proxies", "Proxies of the configured upstreams, by state.", []string{"upstream", "state"}, nil),
 		denied:  prometheus.NewDesc("dona_pool_excluded_proxies", "Available proxies that a routing does not use, because they have not passed its URL checks.", []string{"upstream", "routing"}, nil),
+		banned:  prometheus.NewDesc("dona_pool_banned_proxies", "Available proxies that at least one site bans.", []string{"upstream"}, nil),
 		entries: prometheus.NewDesc("dona_pool_source_entries", "Entries in the last good list that this host read, by result.", []string{"upstream", "result"}, nil),
 		drains:  prometheus.NewDesc("dona_pool_drains", "Drains in progress, by stage.", []string{"stage"}, nil),
 		age:     prometheus.NewDesc("dona_pool_snapshot_age_seconds", "Age of the oldest current snapshot acknowledged by a live worker.", nil, nil),
@@ -122,7 +123,7 @@ func (m *metrics) sent(u *controlplanev1.SnapshotUpdate) {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.workers, m.proxies, m.drains, m.age, m.entries, m.denied} {
+	for _, d := range []*prometheus.Desc{m.workers, m.proxies, m.drains, m.age, m.entries, m.denied, m.banned} {
 		to <- d
 	}
 }
@@ -145,6 +146,7 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 	for _, u := range c.proxies {
 		gauge(m.entries, float64(u.Source.GetAccepted()), u.Upstream, "accepted")
 		gauge(m.entries, float64(u.Source.GetRejected()), u.Upstream, "rejected")
+		gauge(m.banned, float64(u.Banned), u.Upstream)
 		for routing, n := range u.Excluded {
 			gauge(m.denied, float64(n), u.Upstream, routing)
 		}

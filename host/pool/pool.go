@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/audit"
+	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
@@ -105,6 +106,7 @@ type Pool struct {
 	shared    sharedSet
 	starved   starvation
 	traffic   trafficBuffer
+	totals    *pooltotals.Totals
 	bulk      bulkImport
 
 	mu     sync.Mutex
@@ -126,6 +128,7 @@ func New(o Options) *Pool {
 	o.MaxCounters = cmp.Or(o.MaxCounters, limits.RuntimeCounters)
 	o.Coalesce = cmp.Or(o.Coalesce, coalesce)
 	p := &Pool{o: o, inventory: newInventory(o.Store), actor: "host:" + o.HostID, log: o.Logger, metrics: newMetrics(o.Registerer), poke: make(chan struct{}, 1), silent: map[string]silence{}}
+	p.totals = pooltotals.New(o.Store, proxyKey, o.Registerer)
 	p.inventory.stateChanged = p.logStateChange
 	return p
 }
@@ -146,6 +149,7 @@ func (p *Pool) Run(ctx context.Context) error {
 	defer planner.Wait()
 	planner.Go(func() { p.plan(ctx) })
 	planner.Go(func() { p.storeTraffic(ctx) })
+	planner.Go(func() { p.expireTotals(ctx) })
 	if p.o.Registerer != nil {
 		planner.Go(func() { p.counting(ctx) })
 	}

@@ -14,6 +14,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
@@ -181,7 +182,7 @@ func upstreamNames(tx store.ReadTx, have *published) ([]string, error) {
 func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.ProxyState) (all []*controlplanev1.ProxyStatus, err error) {
 	var keys []string
 	for _, s := range proxies {
-		keys = append(keys, healthKey(s.Id))
+		keys = append(keys, healthKey(s.Id), pooltotals.AvoidedKey(s.Id))
 		if s.SecretRef != "" {
 			keys = append(keys, credentialKey(s.SecretRef))
 		}
@@ -193,9 +194,13 @@ func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.Pro
 	if err != nil {
 		return nil, err
 	}
+	avoided, err := pooltotals.LoadAvoided(tx, proxies)
+	if err != nil {
+		return nil, err
+	}
 	var everyone []*crew // loaded for shared proxies
 	for _, s := range proxies {
-		status, err := status(tx, have, s, crews[usedBy(s)])
+		status, err := status(tx, have, s, crews[usedBy(s)], avoided)
 		if err != nil {
 			return nil, err
 		}
@@ -217,7 +222,7 @@ func (p *Pool) statuses(tx store.ReadTx, have *published, proxies []*statev1.Pro
 }
 
 // status is one of them; c is who uses it, or nil.
-func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*controlplanev1.ProxyStatus, error) {
+func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew, avoided pooltotals.Avoided) (*controlplanev1.ProxyStatus, error) {
 	var u *poolconfig.Upstream
 	if have != nil {
 		u, _ = have.config.Upstream(s.Upstream)
@@ -232,6 +237,7 @@ func status(tx store.ReadTx, have *published, s *statev1.ProxyState, c *crew) (*
 		return nil, err
 	}
 	out.AuthFailed, out.SourceLine = h.AuthFailed, s.SourceLine
+	out.Avoided = avoidances(have, s, h, avoided)
 	if h.CheckedMs > 0 {
 		out.LastCheckedAt = timestamppb.New(time.UnixMilli(h.CheckedMs))
 	}
@@ -311,8 +317,9 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 				first = err // go on: the rest is fetched in the same round trip
 			}
 		}
-		if first != nil {
-			return first
+		avoided, err := pooltotals.LoadAllAvoided(tx)
+		if err := cmp.Or(first, err); err != nil {
+			return err
 		}
 		now := tx.Now().UnixMilli()
 		for i, name := range names {
@@ -331,6 +338,7 @@ func (p *Pool) Availability(ctx context.Context) (*controlplanev1.GetAvailabilit
 					out.UnownedAvailable++
 				}
 			}
+			countBans(out, proxies[name], avoided)
 			for state, n := range byState {
 				out.ByState[strings.TrimPrefix(state.String(), "STATE_")] = n
 			}

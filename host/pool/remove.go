@@ -50,7 +50,7 @@ func (p *Pool) UpdateProxy(ctx context.Context, actor string, req *controlplanev
 		if err != nil {
 			return err
 		}
-		if result, err = status(tx, have, proxy, nil); err != nil || proxy.State == before {
+		if result, err = status(tx, have, proxy, nil, nil); err != nil || proxy.State == before {
 			return err
 		}
 		return p.o.Audit.Append(tx, audit.PoolChain, audit.Entry{Kind: "pool.proxy", Actor: actor, Detail: map[string]string{

@@ -7,6 +7,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
+	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
@@ -74,6 +75,8 @@ type want struct {
 	now   int64
 	left  int
 	owned map[part]map[string]bool // proxies of workers that would do
+
+	avoided pooltotals.Avoided // nil unless a want has a routing
 }
 
 // part identifies an ownership.Upstream.
@@ -95,7 +98,14 @@ func loadWants(tx store.ReadTx, names []string, now int64) (wants []*want, err e
 			}
 		}
 	}
-	return wants, nil
+	if !slices.ContainsFunc(wants, func(w *want) bool { return w.Routing != "" }) {
+		return wants, nil
+	}
+	avoided, err := pooltotals.LoadAllAvoided(tx)
+	for _, w := range wants {
+		w.avoided = avoided
+	}
+	return wants, err
 }
 
 func (w *want) fits(p *statev1.ProxyState) bool {
@@ -142,18 +152,29 @@ func rank(kept bool) int {
 	return 0
 }
 
-// takeFrom has what wants still lack drained, of the upstreams that they prefer.
+// takeFrom has what wants still lack drained, of the upstreams that they prefer. Proxies that are
+// banned in a want's routing come last.
 func takeFrom(upstreams []ownership.Upstream, wants []*want) {
 	for _, w := range wants {
-		for _, name := range w.Upstreams {
-			for i := range upstreams {
-				u := &upstreams[i]
-				owned := w.owned[part{name, u.SOCKS4}]
-				if n := min(w.left, len(owned)); n > 0 && u.Name == name {
-					u.Lacks = append(u.Lacks, ownership.Lack{Count: n, Of: owned})
-					u.Keep += n
-					w.left -= n
-				}
+		w.take(upstreams, false)
+		w.take(upstreams, true)
+	}
+}
+
+// take drains only banned proxies, or only others.
+func (w *want) take(upstreams []ownership.Upstream, banned bool) {
+	for _, name := range w.Upstreams {
+		for i := range upstreams {
+			u := &upstreams[i]
+			if u.Name != name || w.left == 0 {
+				continue
+			}
+			owned := maps.Clone(w.owned[part{name, u.SOCKS4}])
+			maps.DeleteFunc(owned, func(id string, _ bool) bool { return (w.avoided.Bans(id, w.Routing) > 0) != banned })
+			if n := min(w.left, len(owned)); n > 0 {
+				u.Lacks = append(u.Lacks, ownership.Lack{Count: n, Of: owned})
+				u.Keep += n
+				w.left -= n
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/internal/domain/pooltotals"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/store"
@@ -52,8 +53,8 @@ func VerifyUpstream(tx store.ReadTx, upstream string) (records int, problems []s
 	return v.records, v.problems, v.err
 }
 
-// Verify reads the rest of the records: the configuration, workers, drains and
-// extractions.
+// Verify reads the rest of the records: the configuration, workers, drains,
+// extractions and traffic totals.
 func Verify(tx store.ReadTx) (records int, problems []string, err error) {
 	v := newVerifier(tx)
 	state := new(statev1.PoolConfig)
@@ -81,7 +82,8 @@ func Verify(tx store.ReadTx) (records int, problems []string, err error) {
 			v.problem("extraction %s cannot be found by its idempotency key", x.Id)
 		}
 	}
-	return v.records, v.problems, v.err
+	err = pooltotals.Records(tx, func(key string, m proto.Message) { v.read(key, m) })
+	return v.records, v.problems, errors.Join(v.err, err)
 }
 
 // verifier reads on after what does not parse, and not after an error of the store.

@@ -963,6 +963,7 @@ type RegisterWorkerResponse struct {
 	ProtocolVersion    uint32                 `protobuf:"varint,8,opt,name=protocol_version,json=protocolVersion,proto3" json:"protocol_version,omitempty"`
 	// How long a worker may keep requests in flight after max_stale_age; absent = 10 s.
 	SafetyMargin  *durationpb.Duration `protobuf:"bytes,9,opt,name=safety_margin,json=safetyMargin,proto3" json:"safety_margin,omitempty"`
+	KeepsTotals   bool                 `protobuf:"varint,10,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // the host has a use for outcomes that only end a request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1058,6 +1059,13 @@ func (x *RegisterWorkerResponse) GetSafetyMargin() *durationpb.Duration {
 		return x.SafetyMargin
 	}
 	return nil
+}
+
+func (x *RegisterWorkerResponse) GetKeepsTotals() bool {
+	if x != nil {
+		return x.KeepsTotals
+	}
+	return false
 }
 
 type WatchSnapshotsRequest struct {
@@ -2550,6 +2558,7 @@ type ReportRuntimeResponse struct {
 	// Set only for a draining worker that still owns proxies. If it exits now, they stay
 	// unavailable until the host declares it dead.
 	OwnsProxies   bool `protobuf:"varint,4,opt,name=owns_proxies,json=ownsProxies,proto3" json:"owns_proxies,omitempty"`
+	KeepsTotals   bool `protobuf:"varint,5,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // as in RegisterWorkerResponse; a session can outlast an upgrade of the hosts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2608,6 +2617,13 @@ func (x *ReportRuntimeResponse) GetReleasedProxyIds() []string {
 func (x *ReportRuntimeResponse) GetOwnsProxies() bool {
 	if x != nil {
 		return x.OwnsProxies
+	}
+	return false
+}
+
+func (x *ReportRuntimeResponse) GetKeepsTotals() bool {
+	if x != nil {
+		return x.KeepsTotals
 	}
 	return false
 }
@@ -3071,11 +3087,9 @@ type RegisterCheckerRequest struct {
 	Levels                   []CheckLevel           `protobuf:"varint,3,rep,packed,name=levels,proto3,enum=controlplane.v1.CheckLevel" json:"levels,omitempty"`
 	MaxInFlight              uint32                 `protobuf:"varint,4,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"`
 	SupportedProtocolVersion uint32                 `protobuf:"varint,5,opt,name=supported_protocol_version,json=supportedProtocolVersion,proto3" json:"supported_protocol_version,omitempty"`
-	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"`                                                  // probes that this checker can run
-	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"`                                                  // problems with its plugins, which hosts report; the first 1 KiB is kept
-	DetectsProtocol          bool                   `protobuf:"varint,10,opt,name=detects_protocol,json=detectsProtocol,proto3" json:"detects_protocol,omitempty"`       // it supports Proxy.protocol_hint, SOCKS4 and SOCKS4A
-	Build                    string                 `protobuf:"bytes,11,opt,name=build,proto3" json:"build,omitempty"`                                                   // its version
-	AnnouncesShutdown        bool                   `protobuf:"varint,12,opt,name=announces_shutdown,json=announcesShutdown,proto3" json:"announces_shutdown,omitempty"` // it tells a host when it stops, so its silence raises an alarm
+	Probes                   []*ProbePlugin         `protobuf:"bytes,6,rep,name=probes,proto3" json:"probes,omitempty"`                                            // probes that this checker can run
+	Alarms                   []string               `protobuf:"bytes,7,rep,name=alarms,proto3" json:"alarms,omitempty"`                                            // problems with its plugins, which hosts report; the first 1 KiB is kept
+	DetectsProtocol          bool                   `protobuf:"varint,10,opt,name=detects_protocol,json=detectsProtocol,proto3" json:"detects_protocol,omitempty"` // it supports Proxy.protocol_hint, SOCKS4 and SOCKS4A
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
 }
@@ -3162,20 +3176,6 @@ func (x *RegisterCheckerRequest) GetAlarms() []string {
 func (x *RegisterCheckerRequest) GetDetectsProtocol() bool {
 	if x != nil {
 		return x.DetectsProtocol
-	}
-	return false
-}
-
-func (x *RegisterCheckerRequest) GetBuild() string {
-	if x != nil {
-		return x.Build
-	}
-	return ""
-}
-
-func (x *RegisterCheckerRequest) GetAnnouncesShutdown() bool {
-	if x != nil {
-		return x.AnnouncesShutdown
 	}
 	return false
 }
@@ -5627,7 +5627,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x0fmax_connections\x18\x06 \x01(\rR\x0emaxConnections\x12\x14\n" +
 	"\x05build\x18\a \x01(\tR\x05build\x12#\n" +
 	"\raccept_socks4\x18\n" +
-	" \x01(\bR\facceptSocks4\"\xea\x03\n" +
+	" \x01(\bR\facceptSocks4\"\x8d\x04\n" +
 	"\x16RegisterWorkerResponse\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12'\n" +
@@ -5639,7 +5639,9 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x14max_runtime_counters\x18\x06 \x01(\rR\x12maxRuntimeCounters\x12*\n" +
 	"\x11max_outcome_batch\x18\a \x01(\rR\x0fmaxOutcomeBatch\x12)\n" +
 	"\x10protocol_version\x18\b \x01(\rR\x0fprotocolVersion\x12>\n" +
-	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\"\x91\x02\n" +
+	"\rsafety_margin\x18\t \x01(\v2\x19.google.protobuf.DurationR\fsafetyMargin\x12!\n" +
+	"\fkeeps_totals\x18\n" +
+	" \x01(\bR\vkeepsTotals\"\x91\x02\n" +
 	"\x15WatchSnapshotsRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
@@ -5801,12 +5803,13 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06active\x18\x02 \x01(\rR\x06active\x12\x1a\n" +
 	"\breserved\x18\x03 \x01(\rR\breserved\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x12\x1a\n" +
-	"\bsessions\x18\x05 \x01(\rR\bsessions\"\xbf\x01\n" +
+	"\bsessions\x18\x05 \x01(\rR\bsessions\"\xe2\x01\n" +
 	"\x15ReportRuntimeResponse\x12+\n" +
 	"\x11accepted_sequence\x18\x01 \x01(\x04R\x10acceptedSequence\x12(\n" +
 	"\x10revoke_proxy_ids\x18\x02 \x03(\tR\x0erevokeProxyIds\x12,\n" +
 	"\x12released_proxy_ids\x18\x03 \x03(\tR\x10releasedProxyIds\x12!\n" +
-	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\"\xe9\x01\n" +
+	"\fowns_proxies\x18\x04 \x01(\bR\vownsProxies\x12!\n" +
+	"\fkeeps_totals\x18\x05 \x01(\bR\vkeepsTotals\"\xe9\x01\n" +
 	"\fOutcomeBatch\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
@@ -5873,7 +5876,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\bproxy_id\x18\x03 \x01(\tR\aproxyId\x12)\n" +
 	"\x10assignment_epoch\x18\x04 \x01(\x04R\x0fassignmentEpoch\x12)\n" +
 	"\x10snapshot_version\x18\x05 \x01(\x04R\x0fsnapshotVersion\"\x1a\n" +
-	"\x18AcknowledgeDrainResponse\"\xad\x03\n" +
+	"\x18AcknowledgeDrainResponse\"\xe8\x02\n" +
 	"\x16RegisterCheckerRequest\x12\x1d\n" +
 	"\n" +
 	"checker_id\x18\x01 \x01(\tR\tcheckerId\x12\x1f\n" +
@@ -5885,9 +5888,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\x06probes\x18\x06 \x03(\v2\x1c.controlplane.v1.ProbePluginR\x06probes\x12\x16\n" +
 	"\x06alarms\x18\a \x03(\tR\x06alarms\x12)\n" +
 	"\x10detects_protocol\x18\n" +
-	" \x01(\bR\x0fdetectsProtocol\x12\x14\n" +
-	"\x05build\x18\v \x01(\tR\x05build\x12-\n" +
-	"\x12announces_shutdown\x18\f \x01(\bR\x11announcesShutdown\";\n" +
+	" \x01(\bR\x0fdetectsProtocol\";\n" +
 	"\vProbePlugin\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"h\n" +

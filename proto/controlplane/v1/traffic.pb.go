@@ -144,7 +144,7 @@ type GetTrafficResponse struct {
 	// the rest, so that each list adds up to total.
 	Sites        []*TrafficRow        `protobuf:"bytes,5,rep,name=sites,proto3" json:"sites,omitempty"`
 	Clients      []*TrafficRow        `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`                                // as sites; the login, or the IP address without one
-	Refusals     []*SiteRefusal       `protobuf:"bytes,7,rep,name=refusals,proto3" json:"refusals,omitempty"`                              // bans in effect first, then by failed attempts
+	Refusals     []*SiteRefusal       `protobuf:"bytes,7,rep,name=refusals,proto3" json:"refusals,omitempty"`                              // by site: most bans in effect first, then most failed attempts
 	MoreRefusals uint32               `protobuf:"varint,8,opt,name=more_refusals,json=moreRefusals,proto3" json:"more_refusals,omitempty"` // known, but beyond limit
 	Series       []*TrafficPoint      `protobuf:"bytes,9,rep,name=series,proto3" json:"series,omitempty"`                                  // oldest first, without gaps; the last is incomplete
 	Step         *durationpb.Duration `protobuf:"bytes,10,opt,name=step,proto3" json:"step,omitempty"`                                     // of series: a minute or an hour
@@ -388,7 +388,8 @@ type TrafficRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Counts        *TrafficCounts         `protobuf:"bytes,2,opt,name=counts,proto3" json:"counts,omitempty"`
-	Approximate   bool                   `protobuf:"varint,3,opt,name=approximate,proto3" json:"approximate,omitempty"` // a full table may have put some of its traffic in "(other)"
+	Approximate   bool                   `protobuf:"varint,3,opt,name=approximate,proto3" json:"approximate,omitempty"`                          // a full table may have put some of its traffic in "(other)"
+	BannedProxies uint32                 `protobuf:"varint,4,opt,name=banned_proxies,json=bannedProxies,proto3" json:"banned_proxies,omitempty"` // for a site, the proxies that it bans now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -444,6 +445,13 @@ func (x *TrafficRow) GetApproximate() bool {
 	return false
 }
 
+func (x *TrafficRow) GetBannedProxies() uint32 {
+	if x != nil {
+		return x.BannedProxies
+	}
+	return 0
+}
+
 // The failed attempts and bans of one proxy at one site. Failures to connect or log in to
 // the proxy itself are not the site's, and are left out.
 type SiteRefusal struct {
@@ -452,7 +460,7 @@ type SiteRefusal struct {
 	ProxyId        string                 `protobuf:"bytes,2,opt,name=proxy_id,json=proxyId,proto3" json:"proxy_id,omitempty"`
 	Address        string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // host:port; empty if the proxy has been deleted
 	Upstream       string                 `protobuf:"bytes,4,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	FailedAttempts uint64                 `protobuf:"varint,5,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"`
+	FailedAttempts uint64                 `protobuf:"varint,5,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"` // includes every response with status 403 or 429
 	Bans           uint64                 `protobuf:"varint,6,opt,name=bans,proto3" json:"bans,omitempty"`
 	Reason         string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`            // of the latest, such as "status 403" or "timeout"
 	Ban            *Avoidance             `protobuf:"bytes,8,opt,name=ban,proto3" json:"ban,omitempty"`                  // absent unless a ban is in effect
@@ -661,12 +669,13 @@ const file_controlplane_v1_traffic_proto_rawDesc = "" +
 	"bytes_down\x18\a \x01(\x04R\tbytesDown\x12\x1d\n" +
 	"\n" +
 	"latency_ms\x18\b \x01(\x04R\tlatencyMs\x12#\n" +
-	"\rlatency_count\x18\t \x01(\x04R\flatencyCount\"z\n" +
+	"\rlatency_count\x18\t \x01(\x04R\flatencyCount\"\xa1\x01\n" +
 	"\n" +
 	"TrafficRow\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\x06counts\x18\x02 \x01(\v2\x1e.controlplane.v1.TrafficCountsR\x06counts\x12 \n" +
-	"\vapproximate\x18\x03 \x01(\bR\vapproximate\"\x97\x02\n" +
+	"\vapproximate\x18\x03 \x01(\bR\vapproximate\x12%\n" +
+	"\x0ebanned_proxies\x18\x04 \x01(\rR\rbannedProxies\"\x97\x02\n" +
 	"\vSiteRefusal\x12\x12\n" +
 	"\x04site\x18\x01 \x01(\tR\x04site\x12\x19\n" +
 	"\bproxy_id\x18\x02 \x01(\tR\aproxyId\x12\x18\n" +
