@@ -24,7 +24,7 @@ func (c *Controller) Forget(tx store.Tx, service string) error {
 	}
 	keys := append(calls.Keys(service), rollouts.Key(service), rollouts.AcceptedKey(service), variants.StandbyClockKey(service))
 	if r.GetId() != "" {
-		keys = append(keys, calls.ComparisonKey(service, r.GetId()), stepsKey(service, r.GetId()))
+		keys = append(keys, calls.ComparisonKey(service, r.GetId()), calls.PromotedKey(service, r.GetId()), stepsKey(service, r.GetId()))
 	}
 	for query := range limits.AnalysisQueries {
 		keys = append(keys, runKey(service, query), rollouts.PromotedRunKey(service, query))

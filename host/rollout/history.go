@@ -47,6 +47,9 @@ func (c *Controller) archive(tx store.Tx, service string) error {
 	if err != nil {
 		return err
 	}
+	if err := c.endRecovery(tx, service, r.Id); err != nil {
+		return err
+	}
 	series.Complete = true // later traffic belongs to the next rollout
 	r.Usual = nil
 	r.Spec, r.Previous, r.AnalysisState, r.VerifyAfterUnix = publicSpec(r.Spec), nil, nil, 0
@@ -72,8 +75,10 @@ func trimHistory(tx store.Tx, service string, keep int) error {
 		return err
 	}
 	for _, e := range entries[:max(0, len(entries)-keep)] {
-		if err := cmp.Or(tx.Delete(calls.SeriesKey(service, e.Member)), tx.Delete(calls.ComparisonKey(service, e.Member)), tx.Delete(stepsKey(service, e.Member))); err != nil {
-			return err
+		for _, key := range []func(service, id string) string{calls.SeriesKey, calls.PromotedKey, calls.ComparisonKey, stepsKey} {
+			if err := tx.Delete(key(service, e.Member)); err != nil {
+				return err
+			}
 		}
 		if err := purge.Member(tx, historyIndex(service), rollouts.HistoryKey(service, ""), e.Member); err != nil {
 			return err
@@ -163,6 +168,10 @@ func (c *Controller) Detail(tx store.ReadTx, service, id string) (*donav1.Rollou
 		return nil, err
 	}
 	if d.Comparison, err = calls.LoadComparison(tx, service, &r, c.o.WallClock()); err != nil {
+		return nil, err
+	}
+	d.TrafficAfterPromotion, err = c.describePromoted(tx, service, &r)
+	if err != nil {
 		return nil, err
 	}
 	d.IntervalSeconds = series.IntervalSeconds

@@ -19,8 +19,8 @@ const (
 	storeDelay, displayDelay = 20, 2
 )
 
-// RunSampler records the traffic of active rollouts until ctx ends. Every host may run it.
-// It is separate from Run so that it cannot delay a rollback.
+// RunSampler records the traffic of active rollouts and of promoted variants until ctx ends. Every
+// host may run it. It is separate from Run so that it cannot delay a rollback.
 func (c *Controller) RunSampler(ctx context.Context) error {
 	ctx = store.WithPriority(ctx, store.Bulk)
 	tick := time.NewTicker(sampleEvery)
@@ -41,13 +41,19 @@ func (c *Controller) sampleAll(ctx context.Context) error {
 	if c.o.Store.Info().Usage.Space != store.SpaceOK {
 		return nil
 	}
-	var services []string
+	var services, withOldVersions []string
 	err := c.o.Store.View(ctx, func(tx store.ReadTx) (err error) {
 		services, err = c.Active(tx, units.Seconds(calls.TailSeconds+calls.WindowSeconds))
+		if err == nil && c.variants.Records != nil {
+			withOldVersions, err = c.variants.Records.PendingVariants(tx)
+		}
 		return err
 	})
 	for _, service := range services {
 		err = cmp.Or(err, c.sample(ctx, service))
+	}
+	for _, service := range rollouts.Union(services, withOldVersions) {
+		err = cmp.Or(err, c.samplePromoted(ctx, service))
 	}
 	return err
 }

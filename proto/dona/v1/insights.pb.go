@@ -481,8 +481,10 @@ type RolloutDetail struct {
 	Points          []*RolloutPoint `protobuf:"bytes,8,rep,name=points,proto3" json:"points,omitempty"`
 	IntervalSeconds uint32          `protobuf:"varint,9,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // between points; starts at 1 and doubles as needed
 	Comparison      *Comparison     `protobuf:"bytes,10,opt,name=comparison,proto3" json:"comparison,omitempty"`                                  // GetRollout only; absent unless the rollout has the compare gate
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// GetRollout only; absent unless the old version was kept after the promotion. Hosts up to 0.8.0 send none.
+	TrafficAfterPromotion *TrafficAfterPromotion `protobuf:"bytes,11,opt,name=traffic_after_promotion,json=trafficAfterPromotion,proto3" json:"traffic_after_promotion,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *RolloutDetail) Reset() {
@@ -585,6 +587,119 @@ func (x *RolloutDetail) GetComparison() *Comparison {
 	return nil
 }
 
+func (x *RolloutDetail) GetTrafficAfterPromotion() *TrafficAfterPromotion {
+	if x != nil {
+		return x.TrafficAfterPromotion
+	}
+	return nil
+}
+
+// The traffic from a promotion until the old version stops, another version is promoted, or 30 s
+// after a rollback. The promoted variant is the canary.
+type TrafficAfterPromotion struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	PromotedUnixMs int64                  `protobuf:"varint,1,opt,name=promoted_unix_ms,json=promotedUnixMs,proto3" json:"promoted_unix_ms,omitempty"`
+	UntilUnixMs    int64                  `protobuf:"varint,2,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	Continues      bool                   `protobuf:"varint,3,opt,name=continues,proto3" json:"continues,omitempty"`                             // the old version is still kept
+	StableVariant  string                 `protobuf:"bytes,4,opt,name=stable_variant,json=stableVariant,proto3" json:"stable_variant,omitempty"` // the one that the promotion replaced
+	// At most 120, oldest first. The first 30 s are also in RolloutDetail.points. A period in which no
+	// host was recording has no requests.
+	Points          []*RolloutPoint  `protobuf:"bytes,5,rep,name=points,proto3" json:"points,omitempty"`
+	IntervalSeconds uint32           `protobuf:"varint,6,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // between points; starts at 1 and doubles as needed
+	All             *ComparedTraffic `protobuf:"bytes,7,opt,name=all,proto3" json:"all,omitempty"`                                                 // the sum of the points: requests, failures and latency
+	// With the compare gate: the sampled requests and symptoms of up to 16 routes, first those that
+	// failed most. One with few visitors has a hash as its path.
+	Routes        []*ComparedTraffic `protobuf:"bytes,8,rep,name=routes,proto3" json:"routes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficAfterPromotion) Reset() {
+	*x = TrafficAfterPromotion{}
+	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficAfterPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficAfterPromotion) ProtoMessage() {}
+
+func (x *TrafficAfterPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficAfterPromotion.ProtoReflect.Descriptor instead.
+func (*TrafficAfterPromotion) Descriptor() ([]byte, []int) {
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *TrafficAfterPromotion) GetPromotedUnixMs() int64 {
+	if x != nil {
+		return x.PromotedUnixMs
+	}
+	return 0
+}
+
+func (x *TrafficAfterPromotion) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
+func (x *TrafficAfterPromotion) GetContinues() bool {
+	if x != nil {
+		return x.Continues
+	}
+	return false
+}
+
+func (x *TrafficAfterPromotion) GetStableVariant() string {
+	if x != nil {
+		return x.StableVariant
+	}
+	return ""
+}
+
+func (x *TrafficAfterPromotion) GetPoints() []*RolloutPoint {
+	if x != nil {
+		return x.Points
+	}
+	return nil
+}
+
+func (x *TrafficAfterPromotion) GetIntervalSeconds() uint32 {
+	if x != nil {
+		return x.IntervalSeconds
+	}
+	return 0
+}
+
+func (x *TrafficAfterPromotion) GetAll() *ComparedTraffic {
+	if x != nil {
+		return x.All
+	}
+	return nil
+}
+
+func (x *TrafficAfterPromotion) GetRoutes() []*ComparedTraffic {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
 type RolloutPoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnixMs        int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // start of the interval
@@ -596,7 +711,7 @@ type RolloutPoint struct {
 
 func (x *RolloutPoint) Reset() {
 	*x = RolloutPoint{}
-	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +723,7 @@ func (x *RolloutPoint) String() string {
 func (*RolloutPoint) ProtoMessage() {}
 
 func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[8]
+	mi := &file_dona_v1_insights_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +736,7 @@ func (x *RolloutPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutPoint.ProtoReflect.Descriptor instead.
 func (*RolloutPoint) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{8}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RolloutPoint) GetUnixMs() int64 {
@@ -662,7 +777,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +789,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[9]
+	mi := &file_dona_v1_insights_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +802,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{9}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListAuditEntriesRequest) GetService() string {
@@ -764,7 +879,7 @@ type ListAuditEntriesReply struct {
 
 func (x *ListAuditEntriesReply) Reset() {
 	*x = ListAuditEntriesReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +891,7 @@ func (x *ListAuditEntriesReply) String() string {
 func (*ListAuditEntriesReply) ProtoMessage() {}
 
 func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[10]
+	mi := &file_dona_v1_insights_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +904,7 @@ func (x *ListAuditEntriesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesReply.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{10}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListAuditEntriesReply) GetEntries() []*AuditEntry {
@@ -828,7 +943,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +955,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[11]
+	mi := &file_dona_v1_insights_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +968,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{11}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AuditEntry) GetSeq() uint64 {
@@ -916,7 +1031,7 @@ type EvidenceRef struct {
 
 func (x *EvidenceRef) Reset() {
 	*x = EvidenceRef{}
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1043,7 @@ func (x *EvidenceRef) String() string {
 func (*EvidenceRef) ProtoMessage() {}
 
 func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[12]
+	mi := &file_dona_v1_insights_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1056,7 @@ func (x *EvidenceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvidenceRef.ProtoReflect.Descriptor instead.
 func (*EvidenceRef) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{12}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EvidenceRef) GetKind() string {
@@ -975,7 +1090,7 @@ type GetEvidenceRequest struct {
 
 func (x *GetEvidenceRequest) Reset() {
 	*x = GetEvidenceRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +1102,7 @@ func (x *GetEvidenceRequest) String() string {
 func (*GetEvidenceRequest) ProtoMessage() {}
 
 func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[13]
+	mi := &file_dona_v1_insights_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +1115,7 @@ func (x *GetEvidenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceRequest.ProtoReflect.Descriptor instead.
 func (*GetEvidenceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{13}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetEvidenceRequest) GetService() string {
@@ -1026,7 +1141,7 @@ type GetEvidenceReply struct {
 
 func (x *GetEvidenceReply) Reset() {
 	*x = GetEvidenceReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1153,7 @@ func (x *GetEvidenceReply) String() string {
 func (*GetEvidenceReply) ProtoMessage() {}
 
 func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[14]
+	mi := &file_dona_v1_insights_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1166,7 @@ func (x *GetEvidenceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvidenceReply.ProtoReflect.Descriptor instead.
 func (*GetEvidenceReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{14}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetEvidenceReply) GetData() []byte {
@@ -1075,7 +1190,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1202,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[15]
+	mi := &file_dona_v1_insights_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1215,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{15}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExplainRequest) GetService() string {
@@ -1162,7 +1277,7 @@ type ExplainReply struct {
 
 func (x *ExplainReply) Reset() {
 	*x = ExplainReply{}
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1174,7 +1289,7 @@ func (x *ExplainReply) String() string {
 func (*ExplainReply) ProtoMessage() {}
 
 func (x *ExplainReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[16]
+	mi := &file_dona_v1_insights_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1187,7 +1302,7 @@ func (x *ExplainReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainReply.ProtoReflect.Descriptor instead.
 func (*ExplainReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{16}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExplainReply) GetVersion() uint64 {
@@ -1264,7 +1379,7 @@ type ExplainStage struct {
 
 func (x *ExplainStage) Reset() {
 	*x = ExplainStage{}
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1391,7 @@ func (x *ExplainStage) String() string {
 func (*ExplainStage) ProtoMessage() {}
 
 func (x *ExplainStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[17]
+	mi := &file_dona_v1_insights_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1404,7 @@ func (x *ExplainStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainStage.ProtoReflect.Descriptor instead.
 func (*ExplainStage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{17}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExplainStage) GetName() string {
@@ -1326,7 +1441,7 @@ type ExplainedFlag struct {
 
 func (x *ExplainedFlag) Reset() {
 	*x = ExplainedFlag{}
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1453,7 @@ func (x *ExplainedFlag) String() string {
 func (*ExplainedFlag) ProtoMessage() {}
 
 func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_insights_proto_msgTypes[18]
+	mi := &file_dona_v1_insights_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1466,7 @@ func (x *ExplainedFlag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedFlag.ProtoReflect.Descriptor instead.
 func (*ExplainedFlag) Descriptor() ([]byte, []int) {
-	return file_dona_v1_insights_proto_rawDescGZIP(), []int{18}
+	return file_dona_v1_insights_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExplainedFlag) GetFlag() string {
@@ -1426,7 +1541,7 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\brollouts\x18\x01 \x03(\v2\x16.dona.v1.RolloutDetailR\brollouts\"=\n" +
 	"\x11GetRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xc9\x03\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xa1\x04\n" +
 	"\rRolloutDetail\x12.\n" +
 	"\x06status\x18\x01 \x01(\v2\x16.dona.v1.RolloutStatusR\x06status\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12&\n" +
@@ -1440,7 +1555,17 @@ const file_dona_v1_insights_proto_rawDesc = "" +
 	"\n" +
 	"comparison\x18\n" +
 	" \x01(\v2\x13.dona.v1.ComparisonR\n" +
-	"comparison\"\x85\x01\n" +
+	"comparison\x12V\n" +
+	"\x17traffic_after_promotion\x18\v \x01(\v2\x1e.dona.v1.TrafficAfterPromotionR\x15trafficAfterPromotion\"\xe2\x02\n" +
+	"\x15TrafficAfterPromotion\x12(\n" +
+	"\x10promoted_unix_ms\x18\x01 \x01(\x03R\x0epromotedUnixMs\x12\"\n" +
+	"\runtil_unix_ms\x18\x02 \x01(\x03R\vuntilUnixMs\x12\x1c\n" +
+	"\tcontinues\x18\x03 \x01(\bR\tcontinues\x12%\n" +
+	"\x0estable_variant\x18\x04 \x01(\tR\rstableVariant\x12-\n" +
+	"\x06points\x18\x05 \x03(\v2\x15.dona.v1.RolloutPointR\x06points\x12)\n" +
+	"\x10interval_seconds\x18\x06 \x01(\rR\x0fintervalSeconds\x12*\n" +
+	"\x03all\x18\a \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
+	"\x06routes\x18\b \x03(\v2\x18.dona.v1.ComparedTrafficR\x06routes\"\x85\x01\n" +
 	"\fRolloutPoint\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12-\n" +
 	"\x06canary\x18\x02 \x01(\v2\x15.dona.v1.VariantStatsR\x06canary\x12-\n" +
@@ -1536,7 +1661,7 @@ func file_dona_v1_insights_proto_rawDescGZIP() []byte {
 	return file_dona_v1_insights_proto_rawDescData
 }
 
-var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_dona_v1_insights_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_dona_v1_insights_proto_goTypes = []any{
 	(*ListServiceSummariesRequest)(nil), // 0: dona.v1.ListServiceSummariesRequest
 	(*ListServiceSummariesReply)(nil),   // 1: dona.v1.ListServiceSummariesReply
@@ -1546,65 +1671,71 @@ var file_dona_v1_insights_proto_goTypes = []any{
 	(*ListRolloutsReply)(nil),           // 5: dona.v1.ListRolloutsReply
 	(*GetRolloutRequest)(nil),           // 6: dona.v1.GetRolloutRequest
 	(*RolloutDetail)(nil),               // 7: dona.v1.RolloutDetail
-	(*RolloutPoint)(nil),                // 8: dona.v1.RolloutPoint
-	(*ListAuditEntriesRequest)(nil),     // 9: dona.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesReply)(nil),       // 10: dona.v1.ListAuditEntriesReply
-	(*AuditEntry)(nil),                  // 11: dona.v1.AuditEntry
-	(*EvidenceRef)(nil),                 // 12: dona.v1.EvidenceRef
-	(*GetEvidenceRequest)(nil),          // 13: dona.v1.GetEvidenceRequest
-	(*GetEvidenceReply)(nil),            // 14: dona.v1.GetEvidenceReply
-	(*ExplainRequest)(nil),              // 15: dona.v1.ExplainRequest
-	(*ExplainReply)(nil),                // 16: dona.v1.ExplainReply
-	(*ExplainStage)(nil),                // 17: dona.v1.ExplainStage
-	(*ExplainedFlag)(nil),               // 18: dona.v1.ExplainedFlag
-	nil,                                 // 19: dona.v1.AuditEntry.DetailEntry
-	(*VariantWeight)(nil),               // 20: dona.v1.VariantWeight
-	(*RolloutStatus)(nil),               // 21: dona.v1.RolloutStatus
-	(*VariantStats)(nil),                // 22: dona.v1.VariantStats
-	(*StartRolloutRequest)(nil),         // 23: dona.v1.StartRolloutRequest
-	(*Comparison)(nil),                  // 24: dona.v1.Comparison
-	(*structpb.Struct)(nil),             // 25: google.protobuf.Struct
-	(*Endpoint)(nil),                    // 26: dona.v1.Endpoint
-	(Reason)(0),                         // 27: dona.v1.Reason
+	(*TrafficAfterPromotion)(nil),       // 8: dona.v1.TrafficAfterPromotion
+	(*RolloutPoint)(nil),                // 9: dona.v1.RolloutPoint
+	(*ListAuditEntriesRequest)(nil),     // 10: dona.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesReply)(nil),       // 11: dona.v1.ListAuditEntriesReply
+	(*AuditEntry)(nil),                  // 12: dona.v1.AuditEntry
+	(*EvidenceRef)(nil),                 // 13: dona.v1.EvidenceRef
+	(*GetEvidenceRequest)(nil),          // 14: dona.v1.GetEvidenceRequest
+	(*GetEvidenceReply)(nil),            // 15: dona.v1.GetEvidenceReply
+	(*ExplainRequest)(nil),              // 16: dona.v1.ExplainRequest
+	(*ExplainReply)(nil),                // 17: dona.v1.ExplainReply
+	(*ExplainStage)(nil),                // 18: dona.v1.ExplainStage
+	(*ExplainedFlag)(nil),               // 19: dona.v1.ExplainedFlag
+	nil,                                 // 20: dona.v1.AuditEntry.DetailEntry
+	(*VariantWeight)(nil),               // 21: dona.v1.VariantWeight
+	(*RolloutStatus)(nil),               // 22: dona.v1.RolloutStatus
+	(*VariantStats)(nil),                // 23: dona.v1.VariantStats
+	(*StartRolloutRequest)(nil),         // 24: dona.v1.StartRolloutRequest
+	(*Comparison)(nil),                  // 25: dona.v1.Comparison
+	(*ComparedTraffic)(nil),             // 26: dona.v1.ComparedTraffic
+	(*structpb.Struct)(nil),             // 27: google.protobuf.Struct
+	(*Endpoint)(nil),                    // 28: dona.v1.Endpoint
+	(Reason)(0),                         // 29: dona.v1.Reason
 }
 var file_dona_v1_insights_proto_depIdxs = []int32{
 	2,  // 0: dona.v1.ListServiceSummariesReply.services:type_name -> dona.v1.ServiceSummary
-	20, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
-	21, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
-	22, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
+	21, // 1: dona.v1.ServiceSummary.weights:type_name -> dona.v1.VariantWeight
+	22, // 2: dona.v1.ServiceSummary.rollout:type_name -> dona.v1.RolloutStatus
+	23, // 3: dona.v1.ServiceSummary.stats:type_name -> dona.v1.VariantStats
 	3,  // 4: dona.v1.ServiceSummary.recent_quarantines:type_name -> dona.v1.RecentQuarantine
 	7,  // 5: dona.v1.ListRolloutsReply.rollouts:type_name -> dona.v1.RolloutDetail
-	21, // 6: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
-	23, // 7: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
-	8,  // 8: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
-	24, // 9: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
-	22, // 10: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
-	22, // 11: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
-	11, // 12: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
-	19, // 13: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
-	12, // 14: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
-	25, // 15: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
-	17, // 16: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
-	26, // 17: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
-	18, // 18: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
-	27, // 19: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
-	0,  // 20: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
-	4,  // 21: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
-	6,  // 22: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
-	9,  // 23: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
-	13, // 24: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
-	15, // 25: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
-	1,  // 26: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
-	5,  // 27: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
-	7,  // 28: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
-	10, // 29: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
-	14, // 30: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
-	16, // 31: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
-	26, // [26:32] is the sub-list for method output_type
-	20, // [20:26] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	22, // 6: dona.v1.RolloutDetail.status:type_name -> dona.v1.RolloutStatus
+	24, // 7: dona.v1.RolloutDetail.spec:type_name -> dona.v1.StartRolloutRequest
+	9,  // 8: dona.v1.RolloutDetail.points:type_name -> dona.v1.RolloutPoint
+	25, // 9: dona.v1.RolloutDetail.comparison:type_name -> dona.v1.Comparison
+	8,  // 10: dona.v1.RolloutDetail.traffic_after_promotion:type_name -> dona.v1.TrafficAfterPromotion
+	9,  // 11: dona.v1.TrafficAfterPromotion.points:type_name -> dona.v1.RolloutPoint
+	26, // 12: dona.v1.TrafficAfterPromotion.all:type_name -> dona.v1.ComparedTraffic
+	26, // 13: dona.v1.TrafficAfterPromotion.routes:type_name -> dona.v1.ComparedTraffic
+	23, // 14: dona.v1.RolloutPoint.canary:type_name -> dona.v1.VariantStats
+	23, // 15: dona.v1.RolloutPoint.stable:type_name -> dona.v1.VariantStats
+	12, // 16: dona.v1.ListAuditEntriesReply.entries:type_name -> dona.v1.AuditEntry
+	20, // 17: dona.v1.AuditEntry.detail:type_name -> dona.v1.AuditEntry.DetailEntry
+	13, // 18: dona.v1.AuditEntry.evidence:type_name -> dona.v1.EvidenceRef
+	27, // 19: dona.v1.ExplainRequest.attributes:type_name -> google.protobuf.Struct
+	18, // 20: dona.v1.ExplainReply.stages:type_name -> dona.v1.ExplainStage
+	28, // 21: dona.v1.ExplainReply.endpoint:type_name -> dona.v1.Endpoint
+	19, // 22: dona.v1.ExplainReply.flags:type_name -> dona.v1.ExplainedFlag
+	29, // 23: dona.v1.ExplainedFlag.reason:type_name -> dona.v1.Reason
+	0,  // 24: dona.v1.Insights.ListServiceSummaries:input_type -> dona.v1.ListServiceSummariesRequest
+	4,  // 25: dona.v1.Insights.ListRollouts:input_type -> dona.v1.ListRolloutsRequest
+	6,  // 26: dona.v1.Insights.GetRollout:input_type -> dona.v1.GetRolloutRequest
+	10, // 27: dona.v1.Insights.ListAuditEntries:input_type -> dona.v1.ListAuditEntriesRequest
+	14, // 28: dona.v1.Insights.GetEvidence:input_type -> dona.v1.GetEvidenceRequest
+	16, // 29: dona.v1.Insights.Explain:input_type -> dona.v1.ExplainRequest
+	1,  // 30: dona.v1.Insights.ListServiceSummaries:output_type -> dona.v1.ListServiceSummariesReply
+	5,  // 31: dona.v1.Insights.ListRollouts:output_type -> dona.v1.ListRolloutsReply
+	7,  // 32: dona.v1.Insights.GetRollout:output_type -> dona.v1.RolloutDetail
+	11, // 33: dona.v1.Insights.ListAuditEntries:output_type -> dona.v1.ListAuditEntriesReply
+	15, // 34: dona.v1.Insights.GetEvidence:output_type -> dona.v1.GetEvidenceReply
+	17, // 35: dona.v1.Insights.Explain:output_type -> dona.v1.ExplainReply
+	30, // [30:36] is the sub-list for method output_type
+	24, // [24:30] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_insights_proto_init() }
@@ -1619,7 +1750,7 @@ func file_dona_v1_insights_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_insights_proto_rawDesc), len(file_dona_v1_insights_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -7,6 +7,7 @@
 package statev1
 
 import (
+	v1 "github.com/dodona-project/dodona/proto/dona/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -244,11 +245,97 @@ func (x *SeriesCalls) GetCounts() []uint64 {
 	return nil
 }
 
+// promoted-traffic/<service>/<rollout>: the traffic from a promotion until the old version stops.
+// Times are of the wall clock. Best-effort.
+type PromotedTraffic struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Variant        string                 `protobuf:"bytes,1,opt,name=variant,proto3" json:"variant,omitempty"`
+	Replaced       string                 `protobuf:"bytes,2,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	PromotedUnixMs int64                  `protobuf:"varint,3,opt,name=promoted_unix_ms,json=promotedUnixMs,proto3" json:"promoted_unix_ms,omitempty"`
+	EndSecond      int64                  `protobuf:"varint,4,opt,name=end_second,json=endSecond,proto3" json:"end_second,omitempty"` // the first one that does not belong to it; 0 = not known yet
+	Series         *RolloutSeries         `protobuf:"bytes,5,opt,name=series,proto3" json:"series,omitempty"`                         // it omits the points without calls, and their seconds are not counted
+	Routes         []*v1.ComparedTraffic  `protobuf:"bytes,6,rep,name=routes,proto3" json:"routes,omitempty"`                         // set when ReleaseOutcomes.promoted_routes is deleted
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PromotedTraffic) Reset() {
+	*x = PromotedTraffic{}
+	mi := &file_state_v1_history_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotedTraffic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotedTraffic) ProtoMessage() {}
+
+func (x *PromotedTraffic) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_history_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotedTraffic.ProtoReflect.Descriptor instead.
+func (*PromotedTraffic) Descriptor() ([]byte, []int) {
+	return file_state_v1_history_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PromotedTraffic) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *PromotedTraffic) GetReplaced() string {
+	if x != nil {
+		return x.Replaced
+	}
+	return ""
+}
+
+func (x *PromotedTraffic) GetPromotedUnixMs() int64 {
+	if x != nil {
+		return x.PromotedUnixMs
+	}
+	return 0
+}
+
+func (x *PromotedTraffic) GetEndSecond() int64 {
+	if x != nil {
+		return x.EndSecond
+	}
+	return 0
+}
+
+func (x *PromotedTraffic) GetSeries() *RolloutSeries {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
+func (x *PromotedTraffic) GetRoutes() []*v1.ComparedTraffic {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
 var File_state_v1_history_proto protoreflect.FileDescriptor
 
 const file_state_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/history.proto\x12\bstate.v1\"\xc9\x01\n" +
+	"\x16state/v1/history.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xc9\x01\n" +
 	"\rRolloutSeries\x12!\n" +
 	"\ffirst_second\x18\x01 \x01(\x03R\vfirstSecond\x12\x1f\n" +
 	"\vnext_second\x18\x02 \x01(\x03R\n" +
@@ -266,7 +353,15 @@ const file_state_v1_history_proto_rawDesc = "" +
 	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12\x1c\n" +
 	"\tabandoned\x18\x03 \x01(\x04R\tabandoned\x12!\n" +
 	"\ffirst_bucket\x18\x04 \x01(\rR\vfirstBucket\x12\x16\n" +
-	"\x06counts\x18\x05 \x03(\x04R\x06countsB\x96\x01\n" +
+	"\x06counts\x18\x05 \x03(\x04R\x06counts\"\xf3\x01\n" +
+	"\x0fPromotedTraffic\x12\x18\n" +
+	"\avariant\x18\x01 \x01(\tR\avariant\x12\x1a\n" +
+	"\breplaced\x18\x02 \x01(\tR\breplaced\x12(\n" +
+	"\x10promoted_unix_ms\x18\x03 \x01(\x03R\x0epromotedUnixMs\x12\x1d\n" +
+	"\n" +
+	"end_second\x18\x04 \x01(\x03R\tendSecond\x12/\n" +
+	"\x06series\x18\x05 \x01(\v2\x17.state.v1.RolloutSeriesR\x06series\x120\n" +
+	"\x06routes\x18\x06 \x03(\v2\x18.dona.v1.ComparedTrafficR\x06routesB\x96\x01\n" +
 	"\fcom.state.v1B\fHistoryProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -281,21 +376,25 @@ func file_state_v1_history_proto_rawDescGZIP() []byte {
 	return file_state_v1_history_proto_rawDescData
 }
 
-var file_state_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_state_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_state_v1_history_proto_goTypes = []any{
-	(*RolloutSeries)(nil), // 0: state.v1.RolloutSeries
-	(*SeriesPoint)(nil),   // 1: state.v1.SeriesPoint
-	(*SeriesCalls)(nil),   // 2: state.v1.SeriesCalls
+	(*RolloutSeries)(nil),      // 0: state.v1.RolloutSeries
+	(*SeriesPoint)(nil),        // 1: state.v1.SeriesPoint
+	(*SeriesCalls)(nil),        // 2: state.v1.SeriesCalls
+	(*PromotedTraffic)(nil),    // 3: state.v1.PromotedTraffic
+	(*v1.ComparedTraffic)(nil), // 4: dona.v1.ComparedTraffic
 }
 var file_state_v1_history_proto_depIdxs = []int32{
 	1, // 0: state.v1.RolloutSeries.points:type_name -> state.v1.SeriesPoint
 	2, // 1: state.v1.SeriesPoint.canary:type_name -> state.v1.SeriesCalls
 	2, // 2: state.v1.SeriesPoint.stable:type_name -> state.v1.SeriesCalls
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	0, // 3: state.v1.PromotedTraffic.series:type_name -> state.v1.RolloutSeries
+	4, // 4: state.v1.PromotedTraffic.routes:type_name -> dona.v1.ComparedTraffic
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_history_proto_init() }
@@ -309,7 +408,7 @@ func file_state_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_history_proto_rawDesc), len(file_state_v1_history_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

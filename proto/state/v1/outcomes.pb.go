@@ -83,7 +83,7 @@ func (x Concern_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Concern_Kind.Descriptor instead.
 func (Concern_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{5, 0}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7, 0}
 }
 
 // outcomes/<service>: the sampled calls by route and client; see internal/judge.
@@ -159,6 +159,7 @@ type ReleaseOutcomes struct {
 	Restored         bool                    `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`                                       // a rollback has given the variant its traffic back
 	Before           []byte                  `protobuf:"bytes,16,opt,name=before,proto3" json:"before,omitempty"`                                            // then, a table of its responses before it was replaced
 	FailingOnOld     []uint32                `protobuf:"fixed32,17,rep,packed,name=failing_on_old,json=failingOnOld,proto3" json:"failing_on_old,omitempty"` // hashes of the clients whose latest response there was an error, with and without its page
+	PromotedRoutes   *PromotedRoutes         `protobuf:"bytes,18,opt,name=promoted_routes,json=promotedRoutes,proto3" json:"promoted_routes,omitempty"`      // for the report; no decision reads it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -312,6 +313,150 @@ func (x *ReleaseOutcomes) GetFailingOnOld() []uint32 {
 	return nil
 }
 
+func (x *ReleaseOutcomes) GetPromotedRoutes() *PromotedRoutes {
+	if x != nil {
+		return x.PromotedRoutes
+	}
+	return nil
+}
+
+// The sampled calls since a promotion.
+type PromotedRoutes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Replaced      string                 `protobuf:"bytes,1,opt,name=replaced,proto3" json:"replaced,omitempty"` // the variant that is counted as stable
+	Routes        []*PromotedRoute       `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"`     // oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromotedRoutes) Reset() {
+	*x = PromotedRoutes{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotedRoutes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotedRoutes) ProtoMessage() {}
+
+func (x *PromotedRoutes) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotedRoutes.ProtoReflect.Descriptor instead.
+func (*PromotedRoutes) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PromotedRoutes) GetReplaced() string {
+	if x != nil {
+		return x.Replaced
+	}
+	return ""
+}
+
+func (x *PromotedRoutes) GetRoutes() []*PromotedRoute {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+type PromotedRoute struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          uint32                 `protobuf:"fixed32,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // private until named is set
+	Named         bool                   `protobuf:"varint,3,opt,name=named,proto3" json:"named,omitempty"`
+	Clients       []uint32               `protobuf:"fixed32,4,rep,packed,name=clients,proto3" json:"clients,omitempty"` // until then
+	Canary        []uint64               `protobuf:"varint,5,rep,packed,name=canary,proto3" json:"canary,omitempty"`    // calls by the number of their symptom
+	Stable        []uint64               `protobuf:"varint,6,rep,packed,name=stable,proto3" json:"stable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromotedRoute) Reset() {
+	*x = PromotedRoute{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotedRoute) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotedRoute) ProtoMessage() {}
+
+func (x *PromotedRoute) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotedRoute.ProtoReflect.Descriptor instead.
+func (*PromotedRoute) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PromotedRoute) GetHash() uint32 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+func (x *PromotedRoute) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PromotedRoute) GetNamed() bool {
+	if x != nil {
+		return x.Named
+	}
+	return false
+}
+
+func (x *PromotedRoute) GetClients() []uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+func (x *PromotedRoute) GetCanary() []uint64 {
+	if x != nil {
+		return x.Canary
+	}
+	return nil
+}
+
+func (x *PromotedRoute) GetStable() []uint64 {
+	if x != nil {
+		return x.Stable
+	}
+	return nil
+}
+
 // The latest outcomes of a page, a route or the service, since it had a symptom on the new version.
 type OutcomeLog struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -336,7 +481,7 @@ type OutcomeLog struct {
 
 func (x *OutcomeLog) Reset() {
 	*x = OutcomeLog{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	mi := &file_state_v1_outcomes_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -348,7 +493,7 @@ func (x *OutcomeLog) String() string {
 func (*OutcomeLog) ProtoMessage() {}
 
 func (x *OutcomeLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	mi := &file_state_v1_outcomes_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -361,7 +506,7 @@ func (x *OutcomeLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeLog.ProtoReflect.Descriptor instead.
 func (*OutcomeLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OutcomeLog) GetRoute() uint32 {
@@ -475,7 +620,7 @@ type LatestFailure struct {
 
 func (x *LatestFailure) Reset() {
 	*x = LatestFailure{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	mi := &file_state_v1_outcomes_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +632,7 @@ func (x *LatestFailure) String() string {
 func (*LatestFailure) ProtoMessage() {}
 
 func (x *LatestFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	mi := &file_state_v1_outcomes_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +645,7 @@ func (x *LatestFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LatestFailure.ProtoReflect.Descriptor instead.
 func (*LatestFailure) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LatestFailure) GetSymptom() string {
@@ -555,7 +700,7 @@ type Suspicions struct {
 
 func (x *Suspicions) Reset() {
 	*x = Suspicions{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[4]
+	mi := &file_state_v1_outcomes_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +712,7 @@ func (x *Suspicions) String() string {
 func (*Suspicions) ProtoMessage() {}
 
 func (x *Suspicions) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[4]
+	mi := &file_state_v1_outcomes_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +725,7 @@ func (x *Suspicions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicions.ProtoReflect.Descriptor instead.
 func (*Suspicions) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Suspicions) GetWatch() *v1.RouteWatch {
@@ -669,7 +814,7 @@ type Concern struct {
 
 func (x *Concern) Reset() {
 	*x = Concern{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[5]
+	mi := &file_state_v1_outcomes_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -681,7 +826,7 @@ func (x *Concern) String() string {
 func (*Concern) ProtoMessage() {}
 
 func (x *Concern) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[5]
+	mi := &file_state_v1_outcomes_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -694,7 +839,7 @@ func (x *Concern) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Concern.ProtoReflect.Descriptor instead.
 func (*Concern) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Concern) GetKind() Concern_Kind {
@@ -909,7 +1054,7 @@ type BakeRollback struct {
 
 func (x *BakeRollback) Reset() {
 	*x = BakeRollback{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[6]
+	mi := &file_state_v1_outcomes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +1066,7 @@ func (x *BakeRollback) String() string {
 func (*BakeRollback) ProtoMessage() {}
 
 func (x *BakeRollback) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[6]
+	mi := &file_state_v1_outcomes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1079,7 @@ func (x *BakeRollback) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeRollback.ProtoReflect.Descriptor instead.
 func (*BakeRollback) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BakeRollback) GetRolloutId() string {
@@ -996,7 +1141,7 @@ type ServiceErrors struct {
 
 func (x *ServiceErrors) Reset() {
 	*x = ServiceErrors{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[7]
+	mi := &file_state_v1_outcomes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1153,7 @@ func (x *ServiceErrors) String() string {
 func (*ServiceErrors) ProtoMessage() {}
 
 func (x *ServiceErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[7]
+	mi := &file_state_v1_outcomes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1166,7 @@ func (x *ServiceErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceErrors.ProtoReflect.Descriptor instead.
 func (*ServiceErrors) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ServiceErrors) GetVariants() []*VariantErrors {
@@ -1044,7 +1189,7 @@ type VariantErrors struct {
 
 func (x *VariantErrors) Reset() {
 	*x = VariantErrors{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[8]
+	mi := &file_state_v1_outcomes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1056,7 +1201,7 @@ func (x *VariantErrors) String() string {
 func (*VariantErrors) ProtoMessage() {}
 
 func (x *VariantErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[8]
+	mi := &file_state_v1_outcomes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1069,7 +1214,7 @@ func (x *VariantErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantErrors.ProtoReflect.Descriptor instead.
 func (*VariantErrors) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VariantErrors) GetVariant() string {
@@ -1111,7 +1256,7 @@ type StoredError struct {
 
 func (x *StoredError) Reset() {
 	*x = StoredError{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[9]
+	mi := &file_state_v1_outcomes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1268,7 @@ func (x *StoredError) String() string {
 func (*StoredError) ProtoMessage() {}
 
 func (x *StoredError) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[9]
+	mi := &file_state_v1_outcomes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1281,7 @@ func (x *StoredError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredError.ProtoReflect.Descriptor instead.
 func (*StoredError) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StoredError) GetError() *v1.UncaughtError {
@@ -1167,7 +1312,7 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x17state/v1/outcomes.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x19state/v1/comparison.proto\"W\n" +
 	"\bOutcomes\x12\x14\n" +
 	"\x05usual\x18\x01 \x01(\fR\x05usual\x125\n" +
-	"\breleases\x18\x02 \x03(\v2\x19.state.v1.ReleaseOutcomesR\breleases\"\xbf\x04\n" +
+	"\breleases\x18\x02 \x03(\v2\x19.state.v1.ReleaseOutcomesR\breleases\"\x82\x05\n" +
 	"\x0fReleaseOutcomes\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\avariant\x18\x02 \x01(\tR\avariant\x12\x18\n" +
@@ -1188,7 +1333,18 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x12calls_without_unit\x18\x0e \x01(\rR\x10callsWithoutUnit\x12\x1a\n" +
 	"\brestored\x18\x0f \x01(\bR\brestored\x12\x16\n" +
 	"\x06before\x18\x10 \x01(\fR\x06before\x12$\n" +
-	"\x0efailing_on_old\x18\x11 \x03(\aR\ffailingOnOld\"\xa3\x03\n" +
+	"\x0efailing_on_old\x18\x11 \x03(\aR\ffailingOnOld\x12A\n" +
+	"\x0fpromoted_routes\x18\x12 \x01(\v2\x18.state.v1.PromotedRoutesR\x0epromotedRoutes\"]\n" +
+	"\x0ePromotedRoutes\x12\x1a\n" +
+	"\breplaced\x18\x01 \x01(\tR\breplaced\x12/\n" +
+	"\x06routes\x18\x02 \x03(\v2\x17.state.v1.PromotedRouteR\x06routes\"\x97\x01\n" +
+	"\rPromotedRoute\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\aR\x04hash\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05named\x18\x03 \x01(\bR\x05named\x12\x18\n" +
+	"\aclients\x18\x04 \x03(\aR\aclients\x12\x16\n" +
+	"\x06canary\x18\x05 \x03(\x04R\x06canary\x12\x16\n" +
+	"\x06stable\x18\x06 \x03(\x04R\x06stable\"\xa3\x03\n" +
 	"\n" +
 	"OutcomeLog\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
@@ -1313,50 +1469,54 @@ func file_state_v1_outcomes_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_outcomes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_state_v1_outcomes_proto_goTypes = []any{
 	(Concern_Kind)(0),              // 0: state.v1.Concern.Kind
 	(*Outcomes)(nil),               // 1: state.v1.Outcomes
 	(*ReleaseOutcomes)(nil),        // 2: state.v1.ReleaseOutcomes
-	(*OutcomeLog)(nil),             // 3: state.v1.OutcomeLog
-	(*LatestFailure)(nil),          // 4: state.v1.LatestFailure
-	(*Suspicions)(nil),             // 5: state.v1.Suspicions
-	(*Concern)(nil),                // 6: state.v1.Concern
-	(*BakeRollback)(nil),           // 7: state.v1.BakeRollback
-	(*ServiceErrors)(nil),          // 8: state.v1.ServiceErrors
-	(*VariantErrors)(nil),          // 9: state.v1.VariantErrors
-	(*StoredError)(nil),            // 10: state.v1.StoredError
-	nil,                            // 11: state.v1.VariantErrors.InheritedEntry
-	nil,                            // 12: state.v1.StoredError.ByProcessEntry
-	(*v1.StartRolloutRequest)(nil), // 13: dona.v1.StartRolloutRequest
-	(*RouteRedirect)(nil),          // 14: state.v1.RouteRedirect
-	(*v1.ShapeChange)(nil),         // 15: dona.v1.ShapeChange
-	(v1.RedirectKind)(0),           // 16: dona.v1.RedirectKind
-	(*v1.RouteWatch)(nil),          // 17: dona.v1.RouteWatch
-	(*v1.UncaughtError)(nil),       // 18: dona.v1.UncaughtError
+	(*PromotedRoutes)(nil),         // 3: state.v1.PromotedRoutes
+	(*PromotedRoute)(nil),          // 4: state.v1.PromotedRoute
+	(*OutcomeLog)(nil),             // 5: state.v1.OutcomeLog
+	(*LatestFailure)(nil),          // 6: state.v1.LatestFailure
+	(*Suspicions)(nil),             // 7: state.v1.Suspicions
+	(*Concern)(nil),                // 8: state.v1.Concern
+	(*BakeRollback)(nil),           // 9: state.v1.BakeRollback
+	(*ServiceErrors)(nil),          // 10: state.v1.ServiceErrors
+	(*VariantErrors)(nil),          // 11: state.v1.VariantErrors
+	(*StoredError)(nil),            // 12: state.v1.StoredError
+	nil,                            // 13: state.v1.VariantErrors.InheritedEntry
+	nil,                            // 14: state.v1.StoredError.ByProcessEntry
+	(*v1.StartRolloutRequest)(nil), // 15: dona.v1.StartRolloutRequest
+	(*RouteRedirect)(nil),          // 16: state.v1.RouteRedirect
+	(*v1.ShapeChange)(nil),         // 17: dona.v1.ShapeChange
+	(v1.RedirectKind)(0),           // 18: dona.v1.RedirectKind
+	(*v1.RouteWatch)(nil),          // 19: dona.v1.RouteWatch
+	(*v1.UncaughtError)(nil),       // 20: dona.v1.UncaughtError
 }
 var file_state_v1_outcomes_proto_depIdxs = []int32{
 	2,  // 0: state.v1.Outcomes.releases:type_name -> state.v1.ReleaseOutcomes
-	13, // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
-	3,  // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
-	14, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
-	4,  // 4: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
-	15, // 5: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
-	16, // 6: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
-	17, // 7: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
-	6,  // 8: state.v1.Suspicions.concerns:type_name -> state.v1.Concern
-	0,  // 9: state.v1.Concern.kind:type_name -> state.v1.Concern.Kind
-	13, // 10: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
-	9,  // 11: state.v1.ServiceErrors.variants:type_name -> state.v1.VariantErrors
-	10, // 12: state.v1.VariantErrors.errors:type_name -> state.v1.StoredError
-	11, // 13: state.v1.VariantErrors.inherited:type_name -> state.v1.VariantErrors.InheritedEntry
-	18, // 14: state.v1.StoredError.error:type_name -> dona.v1.UncaughtError
-	12, // 15: state.v1.StoredError.by_process:type_name -> state.v1.StoredError.ByProcessEntry
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	15, // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
+	5,  // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
+	16, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
+	3,  // 4: state.v1.ReleaseOutcomes.promoted_routes:type_name -> state.v1.PromotedRoutes
+	4,  // 5: state.v1.PromotedRoutes.routes:type_name -> state.v1.PromotedRoute
+	6,  // 6: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
+	17, // 7: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
+	18, // 8: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
+	19, // 9: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
+	8,  // 10: state.v1.Suspicions.concerns:type_name -> state.v1.Concern
+	0,  // 11: state.v1.Concern.kind:type_name -> state.v1.Concern.Kind
+	15, // 12: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
+	11, // 13: state.v1.ServiceErrors.variants:type_name -> state.v1.VariantErrors
+	12, // 14: state.v1.VariantErrors.errors:type_name -> state.v1.StoredError
+	13, // 15: state.v1.VariantErrors.inherited:type_name -> state.v1.VariantErrors.InheritedEntry
+	20, // 16: state.v1.StoredError.error:type_name -> dona.v1.UncaughtError
+	14, // 17: state.v1.StoredError.by_process:type_name -> state.v1.StoredError.ByProcessEntry
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_outcomes_proto_init() }
@@ -1365,14 +1525,14 @@ func file_state_v1_outcomes_proto_init() {
 		return
 	}
 	file_state_v1_comparison_proto_init()
-	file_state_v1_outcomes_proto_msgTypes[5].OneofWrappers = []any{}
+	file_state_v1_outcomes_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_outcomes_proto_rawDesc), len(file_state_v1_outcomes_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

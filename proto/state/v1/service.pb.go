@@ -74,7 +74,7 @@ func (x VariantRecord_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VariantRecord_Stage.Descriptor instead.
 func (VariantRecord_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17, 0}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18, 0}
 }
 
 // svc/<service>/head. Rewritten by every commit that changes what shapes the
@@ -1103,6 +1103,7 @@ type VariantHistory struct {
 	RegisteredInspect     bool                               `protobuf:"varint,8,opt,name=registered_inspect,json=registeredInspect,proto3" json:"registered_inspect,omitempty"` // from the latest endpoint that had the setting
 	PromotionWatch        *PromotionWatch                    `protobuf:"bytes,9,opt,name=promotion_watch,json=promotionWatch,proto3" json:"promotion_watch,omitempty"`
 	GateReplaced          bool                               `protobuf:"varint,10,opt,name=gate_replaced,json=gateReplaced,proto3" json:"gate_replaced,omitempty"` // a user's plugin took the place of dona-compare in the latest promotion
+	RecordedPromotion     *RecordedPromotion                 `protobuf:"bytes,11,opt,name=recorded_promotion,json=recordedPromotion,proto3" json:"recorded_promotion,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -1207,6 +1208,74 @@ func (x *VariantHistory) GetGateReplaced() bool {
 	return false
 }
 
+func (x *VariantHistory) GetRecordedPromotion() *RecordedPromotion {
+	if x != nil {
+		return x.RecordedPromotion
+	}
+	return nil
+}
+
+// The promotion whose PromotedTraffic has no end yet.
+type RecordedPromotion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RolloutId     string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`
+	Variant       string                 `protobuf:"bytes,2,opt,name=variant,proto3" json:"variant,omitempty"`
+	Replaced      string                 `protobuf:"bytes,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordedPromotion) Reset() {
+	*x = RecordedPromotion{}
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordedPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordedPromotion) ProtoMessage() {}
+
+func (x *RecordedPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordedPromotion.ProtoReflect.Descriptor instead.
+func (*RecordedPromotion) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RecordedPromotion) GetRolloutId() string {
+	if x != nil {
+		return x.RolloutId
+	}
+	return ""
+}
+
+func (x *RecordedPromotion) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *RecordedPromotion) GetReplaced() string {
+	if x != nil {
+		return x.Replaced
+	}
+	return ""
+}
+
 // The checks with after_promotion_seconds, while they run. Times are of the store's clock.
 // svc/<service>/promoted/<index> has the QueryRun of each.
 type PromotionWatch struct {
@@ -1224,7 +1293,7 @@ type PromotionWatch struct {
 
 func (x *PromotionWatch) Reset() {
 	*x = PromotionWatch{}
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1305,7 @@ func (x *PromotionWatch) String() string {
 func (*PromotionWatch) ProtoMessage() {}
 
 func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[14]
+	mi := &file_state_v1_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1318,7 @@ func (x *PromotionWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionWatch.ProtoReflect.Descriptor instead.
 func (*PromotionWatch) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PromotionWatch) GetRolloutId() string {
@@ -1322,7 +1391,7 @@ type WatchedCheck struct {
 
 func (x *WatchedCheck) Reset() {
 	*x = WatchedCheck{}
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1403,7 @@ func (x *WatchedCheck) String() string {
 func (*WatchedCheck) ProtoMessage() {}
 
 func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[15]
+	mi := &file_state_v1_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1416,7 @@ func (x *WatchedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedCheck.ProtoReflect.Descriptor instead.
 func (*WatchedCheck) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{15}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WatchedCheck) GetQuery() uint32 {
@@ -1462,7 +1531,7 @@ type Bake struct {
 
 func (x *Bake) Reset() {
 	*x = Bake{}
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1543,7 @@ func (x *Bake) String() string {
 func (*Bake) ProtoMessage() {}
 
 func (x *Bake) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[16]
+	mi := &file_state_v1_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1556,7 @@ func (x *Bake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bake.ProtoReflect.Descriptor instead.
 func (*Bake) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{16}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Bake) GetSettings() *v1.BakeSettings {
@@ -1605,7 +1674,7 @@ type VariantRecord struct {
 
 func (x *VariantRecord) Reset() {
 	*x = VariantRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1686,7 @@ func (x *VariantRecord) String() string {
 func (*VariantRecord) ProtoMessage() {}
 
 func (x *VariantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[17]
+	mi := &file_state_v1_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1699,7 @@ func (x *VariantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantRecord.ProtoReflect.Descriptor instead.
 func (*VariantRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VariantRecord) GetVariant() string {
@@ -1808,7 +1877,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1889,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[18]
+	mi := &file_state_v1_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1902,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -1888,7 +1957,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +1969,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +1982,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -1980,7 +2049,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +2061,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +2074,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2048,7 +2117,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2129,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2142,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -2107,7 +2176,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2119,7 +2188,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2132,7 +2201,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -2154,7 +2223,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2166,7 +2235,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2179,7 +2248,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -2224,7 +2293,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2305,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2318,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -2292,7 +2361,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2373,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2386,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -2356,7 +2425,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2437,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2450,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Planning) GetHost() string {
@@ -2432,7 +2501,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2513,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2526,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -2499,7 +2568,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2580,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2593,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -2553,7 +2622,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2634,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2647,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -2758,7 +2827,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x1f\n" +
 	"\vinstance_id\x18\x04 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xbf\x05\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\x8b\x06\n" +
 	"\x0eVariantHistory\x123\n" +
 	"\bvariants\x18\x01 \x03(\v2\x17.state.v1.VariantRecordR\bvariants\x12<\n" +
 	"\x06synced\x18\x02 \x03(\v2$.state.v1.VariantHistory.SyncedEntryR\x06synced\x12?\n" +
@@ -2772,13 +2841,19 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x12registered_inspect\x18\b \x01(\bR\x11registeredInspect\x12A\n" +
 	"\x0fpromotion_watch\x18\t \x01(\v2\x18.state.v1.PromotionWatchR\x0epromotionWatch\x12#\n" +
 	"\rgate_replaced\x18\n" +
-	" \x01(\bR\fgateReplaced\x1a9\n" +
+	" \x01(\bR\fgateReplaced\x12J\n" +
+	"\x12recorded_promotion\x18\v \x01(\v2\x1b.state.v1.RecordedPromotionR\x11recordedPromotion\x1a9\n" +
 	"\vSyncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aX\n" +
 	"\fUpdatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x122\n" +
-	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"\xb5\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.dona.v1.SyncVariantsRequestR\x05value:\x028\x01\"h\n" +
+	"\x11RecordedPromotion\x12\x1d\n" +
+	"\n" +
+	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x18\n" +
+	"\avariant\x18\x02 \x01(\tR\avariant\x12\x1a\n" +
+	"\breplaced\x18\x03 \x01(\tR\breplaced\"\xb5\x02\n" +
 	"\x0ePromotionWatch\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x01 \x01(\tR\trolloutId\x120\n" +
@@ -2950,7 +3025,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -2967,99 +3042,101 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*Crashes)(nil),                // 12: state.v1.Crashes
 	(*Crash)(nil),                  // 13: state.v1.Crash
 	(*VariantHistory)(nil),         // 14: state.v1.VariantHistory
-	(*PromotionWatch)(nil),         // 15: state.v1.PromotionWatch
-	(*WatchedCheck)(nil),           // 16: state.v1.WatchedCheck
-	(*Bake)(nil),                   // 17: state.v1.Bake
-	(*VariantRecord)(nil),          // 18: state.v1.VariantRecord
-	(*FlagState)(nil),              // 19: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 20: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 21: state.v1.FlagDefinition
-	(*Weights)(nil),                // 22: state.v1.Weights
-	(*Quarantine)(nil),             // 23: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 24: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 25: state.v1.Policy
-	(*PlanState)(nil),              // 26: state.v1.PlanState
-	(*Planning)(nil),               // 27: state.v1.Planning
-	(*CallerLog)(nil),              // 28: state.v1.CallerLog
-	(*Watchers)(nil),               // 29: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 30: state.v1.WatcherGroup
-	nil,                            // 31: state.v1.EndpointState.LabelsEntry
-	nil,                            // 32: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 33: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 34: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 35: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 36: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 37: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 38: dona.v1.Endpoint
-	(*Suspicions)(nil),             // 39: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 40: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 41: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 42: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 43: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 44: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 45: state.v1.Leftovers
-	(*Histogram)(nil),              // 46: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 47: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 48: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 49: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 50: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 51: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 52: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 53: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 54: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 55: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 56: dona.v1.SyncVariantsRequest
+	(*RecordedPromotion)(nil),      // 15: state.v1.RecordedPromotion
+	(*PromotionWatch)(nil),         // 16: state.v1.PromotionWatch
+	(*WatchedCheck)(nil),           // 17: state.v1.WatchedCheck
+	(*Bake)(nil),                   // 18: state.v1.Bake
+	(*VariantRecord)(nil),          // 19: state.v1.VariantRecord
+	(*FlagState)(nil),              // 20: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 21: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 22: state.v1.FlagDefinition
+	(*Weights)(nil),                // 23: state.v1.Weights
+	(*Quarantine)(nil),             // 24: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 25: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 26: state.v1.Policy
+	(*PlanState)(nil),              // 27: state.v1.PlanState
+	(*Planning)(nil),               // 28: state.v1.Planning
+	(*CallerLog)(nil),              // 29: state.v1.CallerLog
+	(*Watchers)(nil),               // 30: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 31: state.v1.WatcherGroup
+	nil,                            // 32: state.v1.EndpointState.LabelsEntry
+	nil,                            // 33: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 34: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 35: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 36: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 37: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 38: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 39: dona.v1.Endpoint
+	(*Suspicions)(nil),             // 40: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 41: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 42: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 43: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 44: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 45: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 46: state.v1.Leftovers
+	(*Histogram)(nil),              // 47: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 48: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 49: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 50: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 51: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 52: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 53: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 54: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 55: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 56: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 57: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	37, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	38, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	31, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	38, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	39, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	32, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	32, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	38, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	33, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	39, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
-	18, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	33, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	34, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
-	17, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	39, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	40, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
-	15, // 16: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
-	41, // 17: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
-	16, // 18: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	42, // 19: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	42, // 20: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	43, // 21: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
-	0,  // 22: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	44, // 23: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	45, // 24: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	46, // 25: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	47, // 26: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	48, // 27: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	49, // 28: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	21, // 29: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	21, // 30: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	48, // 31: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	49, // 32: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	50, // 33: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	24, // 34: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	51, // 35: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	52, // 36: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	53, // 37: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	54, // 38: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	55, // 39: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	35, // 40: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	30, // 41: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	36, // 42: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	56, // 43: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	19, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
+	34, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	35, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	18, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
+	40, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	41, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	16, // 16: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
+	15, // 17: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
+	42, // 18: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 19: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
+	43, // 20: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	43, // 21: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	44, // 22: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	0,  // 23: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
+	45, // 24: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	46, // 25: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	47, // 26: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	48, // 27: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	49, // 28: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	50, // 29: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	22, // 30: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	22, // 31: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	49, // 32: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	50, // 33: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	51, // 34: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	25, // 35: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	52, // 36: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	53, // 37: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	54, // 38: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	55, // 39: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	56, // 40: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	36, // 41: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	31, // 42: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	37, // 43: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	57, // 44: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	45, // [45:45] is the sub-list for method output_type
+	45, // [45:45] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -3071,14 +3148,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[6].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[20].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -90,11 +90,13 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	if end := d.GetEndedUnixMs(); end > 0 {
 		r.fact("Duration", time.UnixMilli(end).Sub(time.UnixMilli(d.GetStartedUnixMs())).Round(time.Second).String())
 	}
+	r.fact("Promotion", promotedFact(d, quote))
 	if d.GetCurrent() {
 		r.fact("Bake", quote(st.GetBake().GetSummary()))
 		r.fact("Next", nextAction(st, quote))
 	}
-	if failedAfterPromotion(st) {
+	promoted := promotedTable(d, quote)
+	if failedAfterPromotion(st) && len(promoted.rows) == 1 { // the steps alone would contradict the reason
 		return r
 	}
 
@@ -121,7 +123,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 	for _, a := range applicableChecks(st) {
 		checks.add(quote(checkName(a)), checkResult(st, a), quote(checkDetail(st, a)))
 	}
-	tables := []*table{traffic, failedRoutesTable(d.GetComparison(), quote), errorsTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
+	tables := []*table{traffic, promoted, failedRoutesTable(d.GetComparison(), quote), errorsTable(d.GetComparison(), quote), opinionsTable(d.GetComparison(), quote), checks}
 	r.tables = slices.DeleteFunc(tables, func(t *table) bool { return len(t.rows) == 1 })
 	return r
 }

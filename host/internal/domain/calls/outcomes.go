@@ -43,6 +43,7 @@ type Outcomes struct {
 	stored  *statev1.Outcomes
 	service string
 	changed bool
+	deleted []*statev1.ReleaseOutcomes // by Retain
 }
 
 // LoadOutcomes returns no records if they are missing or corrupt.
@@ -100,6 +101,7 @@ func (o *Outcomes) Retain(releases []Release, serving string) {
 		if stored.Variant == serving {
 			o.stored.Usual = judge.Open(stored).NextUsual()
 		}
+		o.deleted = append(o.deleted, stored)
 		o.changed = true
 		return true
 	})
@@ -107,6 +109,11 @@ func (o *Outcomes) Retain(releases []Release, serving string) {
 
 // Save writes the changes. Between releases, only a service with the bake setting keeps what is usual.
 func (o *Outcomes) Save(tx store.Tx, bakes bool) error {
+	for _, release := range o.deleted {
+		if err := keepPromotedRoutes(tx, o.service, release); err != nil {
+			return err
+		}
+	}
 	switch {
 	case !o.changed:
 		return nil
@@ -137,6 +144,9 @@ func (b *Batch) addSamples(tx store.Tx, r Rollout, counts *statev1.StepCounts) e
 	for _, stored := range releases {
 		if stored != canary {
 			b.addToRelease(stored, sampled)
+		}
+		if promoted := stored.Id != r.Record.GetId() || rollouts.Promoted(r.Record); promoted && !stored.Restored {
+			countPromotedRoutes(stored, sampled)
 		}
 	}
 	if len(releases) == 0 && bake.Enabled {

@@ -47,16 +47,20 @@ func LoadSeries(tx store.ReadTx, service string, r *statev1.Rollout, wall time.T
 		return nil, err
 	}
 	for second := from; second < until; second++ {
-		s.Points = appendPoint(s.Points, &statev1.SeriesPoint{
-			Index: uint32((second - s.FirstSecond) / int64(s.IntervalSeconds)), Seconds: 1,
-			Canary: pack(bucketAt(canary, second)), Stable: pack(bucketAt(stable, second)),
-		})
+		s.Points = appendPoint(s.Points, pointAt(s, canary, stable, second))
 		for len(s.Points) > maxPoints {
 			doubleInterval(s)
 		}
 	}
 	s.NextSecond = max(s.NextSecond, until)
 	return s, nil
+}
+
+func pointAt(s *statev1.RolloutSeries, canary, stable *statev1.Window, second int64) *statev1.SeriesPoint {
+	return &statev1.SeriesPoint{
+		Index: uint32((second - s.FirstSecond) / int64(s.IntervalSeconds)), Seconds: 1,
+		Canary: pack(bucketAt(canary, second)), Stable: pack(bucketAt(stable, second)),
+	}
 }
 
 // Points converts a series for the API.

@@ -85,11 +85,16 @@ func (h history) endStandbys(except ...string) {
 	}
 }
 
-// saveHistory also ends a bake whose fallback is no longer on standby. baked means that the stored
-// history has a bake.
+// saveHistory also ends a bake whose fallback is no longer on standby, and the recording of its traffic.
+// baked means that the stored history has a bake.
 func (m *Manager) saveHistory(tx store.Tx, service string, h history, baked bool) error {
 	if i := h.index(h.Bake.GetSettings().GetFallback()); i < 0 || h.Variants[i].Stage != retiring {
 		h.Bake = nil
+	}
+	if !h.keepsWayBack(h.RecordedPromotion) {
+		if err := m.endRecording(tx, service, h); err != nil {
+			return err
+		}
 	}
 	if baked && h.Bake == nil {
 		record, err := calls.LoadBake(tx, service)

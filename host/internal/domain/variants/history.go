@@ -211,6 +211,9 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 	if err := m.startBake(tx, r, end.Forced); err != nil {
 		return err
 	}
+	if err := m.startRecording(tx, r); err != nil {
+		return err
+	}
 	return m.startWatch(tx, r, end.Forced)
 }
 
