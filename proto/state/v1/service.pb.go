@@ -1668,6 +1668,7 @@ type VariantRecord struct {
 	FailuresAccepted   bool                     `protobuf:"varint,21,opt,name=failures_accepted,json=failuresAccepted,proto3" json:"failures_accepted,omitempty"`        // with failing_successor: the failures of a route are intended, and others have their own warning
 	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                     // of reason, after an abort; hosts up to 0.8.0 write none
 	FailingSymptomName string                   `protobuf:"bytes,23,opt,name=failing_symptom_name,json=failingSymptomName,proto3" json:"failing_symptom_name,omitempty"` // of failing_symptom, such as "slow"; hosts up to 0.8.0 write none
+	Rates              *FailureRates            `protobuf:"bytes,30,opt,name=rates,proto3" json:"rates,omitempty"`                                                       // a standby; hosts up to 0.8.0 write none
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1863,6 +1864,107 @@ func (x *VariantRecord) GetFailingSymptomName() string {
 	return ""
 }
 
+func (x *VariantRecord) GetRates() *FailureRates {
+	if x != nil {
+		return x.Rates
+	}
+	return nil
+}
+
+// FailureRates compares a standby's failures before the promotion with those of its successor.
+type FailureRates struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	OldFailed  uint64                 `protobuf:"varint,1,opt,name=old_failed,json=oldFailed,proto3" json:"old_failed,omitempty"`
+	OldCalls   uint64                 `protobuf:"varint,2,opt,name=old_calls,json=oldCalls,proto3" json:"old_calls,omitempty"`
+	ErrorLimit float64                `protobuf:"fixed64,3,opt,name=error_limit,json=errorLimit,proto3" json:"error_limit,omitempty"` // the rollout's own; 0 = none
+	// These are set with failing_successor, unless that has a failing_symptom.
+	Failed        uint64 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	Calls         uint64 `protobuf:"varint,5,opt,name=calls,proto3" json:"calls,omitempty"`
+	Sampled       bool   `protobuf:"varint,6,opt,name=sampled,proto3" json:"sampled,omitempty"`                         // the successor may have had more calls in that time
+	BelowLimit    bool   `protobuf:"varint,7,opt,name=below_limit,json=belowLimit,proto3" json:"below_limit,omitempty"` // its rate does not exceed VariantRecord.failure_limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailureRates) Reset() {
+	*x = FailureRates{}
+	mi := &file_state_v1_service_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailureRates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailureRates) ProtoMessage() {}
+
+func (x *FailureRates) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_service_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailureRates.ProtoReflect.Descriptor instead.
+func (*FailureRates) Descriptor() ([]byte, []int) {
+	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *FailureRates) GetOldFailed() uint64 {
+	if x != nil {
+		return x.OldFailed
+	}
+	return 0
+}
+
+func (x *FailureRates) GetOldCalls() uint64 {
+	if x != nil {
+		return x.OldCalls
+	}
+	return 0
+}
+
+func (x *FailureRates) GetErrorLimit() float64 {
+	if x != nil {
+		return x.ErrorLimit
+	}
+	return 0
+}
+
+func (x *FailureRates) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *FailureRates) GetCalls() uint64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *FailureRates) GetSampled() bool {
+	if x != nil {
+		return x.Sampled
+	}
+	return false
+}
+
+func (x *FailureRates) GetBelowLimit() bool {
+	if x != nil {
+		return x.BelowLimit
+	}
+	return false
+}
+
 // svc/<service>/flag/<key>; index svc/<service>/flag.
 type FlagState struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -1877,7 +1979,7 @@ type FlagState struct {
 
 func (x *FlagState) Reset() {
 	*x = FlagState{}
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1889,7 +1991,7 @@ func (x *FlagState) String() string {
 func (*FlagState) ProtoMessage() {}
 
 func (x *FlagState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[19]
+	mi := &file_state_v1_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1902,7 +2004,7 @@ func (x *FlagState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagState.ProtoReflect.Descriptor instead.
 func (*FlagState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FlagState) GetRule() *v1.FlagRule {
@@ -1957,7 +2059,7 @@ type FlagChangeRecord struct {
 
 func (x *FlagChangeRecord) Reset() {
 	*x = FlagChangeRecord{}
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2071,7 @@ func (x *FlagChangeRecord) String() string {
 func (*FlagChangeRecord) ProtoMessage() {}
 
 func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[20]
+	mi := &file_state_v1_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2084,7 @@ func (x *FlagChangeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagChangeRecord.ProtoReflect.Descriptor instead.
 func (*FlagChangeRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{20}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FlagChangeRecord) GetNumber() uint64 {
@@ -2049,7 +2151,7 @@ type FlagDefinition struct {
 
 func (x *FlagDefinition) Reset() {
 	*x = FlagDefinition{}
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2163,7 @@ func (x *FlagDefinition) String() string {
 func (*FlagDefinition) ProtoMessage() {}
 
 func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[21]
+	mi := &file_state_v1_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2176,7 @@ func (x *FlagDefinition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlagDefinition.ProtoReflect.Descriptor instead.
 func (*FlagDefinition) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{21}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FlagDefinition) GetScalars() *v1.FlagRule {
@@ -2117,7 +2219,7 @@ type Weights struct {
 
 func (x *Weights) Reset() {
 	*x = Weights{}
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2231,7 @@ func (x *Weights) String() string {
 func (*Weights) ProtoMessage() {}
 
 func (x *Weights) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[22]
+	mi := &file_state_v1_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2244,7 @@ func (x *Weights) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Weights.ProtoReflect.Descriptor instead.
 func (*Weights) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{22}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Weights) GetWeights() []*v1.VariantWeight {
@@ -2176,7 +2278,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2290,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[23]
+	mi := &file_state_v1_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2303,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{23}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Quarantine) GetVariants() []*QuarantinedVariant {
@@ -2223,7 +2325,7 @@ type QuarantinedVariant struct {
 
 func (x *QuarantinedVariant) Reset() {
 	*x = QuarantinedVariant{}
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2337,7 @@ func (x *QuarantinedVariant) String() string {
 func (*QuarantinedVariant) ProtoMessage() {}
 
 func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[24]
+	mi := &file_state_v1_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2350,7 @@ func (x *QuarantinedVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantinedVariant.ProtoReflect.Descriptor instead.
 func (*QuarantinedVariant) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{24}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *QuarantinedVariant) GetVariant() string {
@@ -2293,7 +2395,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2407,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[25]
+	mi := &file_state_v1_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2318,7 +2420,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{25}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Policy) GetPolicy() *v1.ServicePolicy {
@@ -2361,7 +2463,7 @@ type PlanState struct {
 
 func (x *PlanState) Reset() {
 	*x = PlanState{}
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2373,7 +2475,7 @@ func (x *PlanState) String() string {
 func (*PlanState) ProtoMessage() {}
 
 func (x *PlanState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[26]
+	mi := &file_state_v1_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2386,7 +2488,7 @@ func (x *PlanState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanState.ProtoReflect.Descriptor instead.
 func (*PlanState) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{26}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PlanState) GetPlan() *v1.Plan {
@@ -2425,7 +2527,7 @@ type Planning struct {
 
 func (x *Planning) Reset() {
 	*x = Planning{}
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2437,7 +2539,7 @@ func (x *Planning) String() string {
 func (*Planning) ProtoMessage() {}
 
 func (x *Planning) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[27]
+	mi := &file_state_v1_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2450,7 +2552,7 @@ func (x *Planning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Planning.ProtoReflect.Descriptor instead.
 func (*Planning) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{27}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Planning) GetHost() string {
@@ -2501,7 +2603,7 @@ type CallerLog struct {
 
 func (x *CallerLog) Reset() {
 	*x = CallerLog{}
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2615,7 @@ func (x *CallerLog) String() string {
 func (*CallerLog) ProtoMessage() {}
 
 func (x *CallerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[28]
+	mi := &file_state_v1_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2628,7 @@ func (x *CallerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLog.ProtoReflect.Descriptor instead.
 func (*CallerLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{28}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CallerLog) GetCallers() []*v1.CallerStatus {
@@ -2568,7 +2670,7 @@ type Watchers struct {
 
 func (x *Watchers) Reset() {
 	*x = Watchers{}
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2682,7 @@ func (x *Watchers) String() string {
 func (*Watchers) ProtoMessage() {}
 
 func (x *Watchers) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[29]
+	mi := &file_state_v1_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2695,7 @@ func (x *Watchers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watchers.ProtoReflect.Descriptor instead.
 func (*Watchers) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{29}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Watchers) GetGroups() []*WatcherGroup {
@@ -2622,7 +2724,7 @@ type WatcherGroup struct {
 
 func (x *WatcherGroup) Reset() {
 	*x = WatcherGroup{}
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +2736,7 @@ func (x *WatcherGroup) String() string {
 func (*WatcherGroup) ProtoMessage() {}
 
 func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_service_proto_msgTypes[30]
+	mi := &file_state_v1_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +2749,7 @@ func (x *WatcherGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherGroup.ProtoReflect.Descriptor instead.
 func (*WatcherGroup) Descriptor() ([]byte, []int) {
-	return file_state_v1_service_proto_rawDescGZIP(), []int{30}
+	return file_state_v1_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WatcherGroup) GetHost() string {
@@ -2897,7 +2999,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bown_gate\x18\n" +
 	" \x01(\bR\aownGate\x12\x18\n" +
 	"\auntried\x18\v \x01(\rR\auntried\x12'\n" +
-	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\xb6\a\n" +
+	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\xe4\a\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -2924,12 +3026,24 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x0ffailing_symptom\x18\x14 \x01(\tR\x0efailingSymptom\x12+\n" +
 	"\x11failures_accepted\x18\x15 \x01(\bR\x10failuresAccepted\x122\n" +
 	"\x05cause\x18\x16 \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\x120\n" +
-	"\x14failing_symptom_name\x18\x17 \x01(\tR\x12failingSymptomName\"X\n" +
+	"\x14failing_symptom_name\x18\x17 \x01(\tR\x12failingSymptomName\x12,\n" +
+	"\x05rates\x18\x1e \x01(\v2\x16.state.v1.FailureRatesR\x05rates\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
-	"\rSTAGE_RETIRED\x10\x03\"\xc3\x01\n" +
+	"\rSTAGE_RETIRED\x10\x03\"\xd4\x01\n" +
+	"\fFailureRates\x12\x1d\n" +
+	"\n" +
+	"old_failed\x18\x01 \x01(\x04R\toldFailed\x12\x1b\n" +
+	"\told_calls\x18\x02 \x01(\x04R\boldCalls\x12\x1f\n" +
+	"\verror_limit\x18\x03 \x01(\x01R\n" +
+	"errorLimit\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x14\n" +
+	"\x05calls\x18\x05 \x01(\x04R\x05calls\x12\x18\n" +
+	"\asampled\x18\x06 \x01(\bR\asampled\x12\x1f\n" +
+	"\vbelow_limit\x18\a \x01(\bR\n" +
+	"belowLimit\"\xc3\x01\n" +
 	"\tFlagState\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12%\n" +
 	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12\x1d\n" +
@@ -3025,7 +3139,7 @@ func file_state_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_state_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_state_v1_service_proto_goTypes = []any{
 	(VariantRecord_Stage)(0),       // 0: state.v1.VariantRecord.Stage
 	(*ServiceHead)(nil),            // 1: state.v1.ServiceHead
@@ -3047,96 +3161,98 @@ var file_state_v1_service_proto_goTypes = []any{
 	(*WatchedCheck)(nil),           // 17: state.v1.WatchedCheck
 	(*Bake)(nil),                   // 18: state.v1.Bake
 	(*VariantRecord)(nil),          // 19: state.v1.VariantRecord
-	(*FlagState)(nil),              // 20: state.v1.FlagState
-	(*FlagChangeRecord)(nil),       // 21: state.v1.FlagChangeRecord
-	(*FlagDefinition)(nil),         // 22: state.v1.FlagDefinition
-	(*Weights)(nil),                // 23: state.v1.Weights
-	(*Quarantine)(nil),             // 24: state.v1.Quarantine
-	(*QuarantinedVariant)(nil),     // 25: state.v1.QuarantinedVariant
-	(*Policy)(nil),                 // 26: state.v1.Policy
-	(*PlanState)(nil),              // 27: state.v1.PlanState
-	(*Planning)(nil),               // 28: state.v1.Planning
-	(*CallerLog)(nil),              // 29: state.v1.CallerLog
-	(*Watchers)(nil),               // 30: state.v1.Watchers
-	(*WatcherGroup)(nil),           // 31: state.v1.WatcherGroup
-	nil,                            // 32: state.v1.EndpointState.LabelsEntry
-	nil,                            // 33: state.v1.LastResortState.ServedMsEntry
-	nil,                            // 34: state.v1.VariantHistory.SyncedEntry
-	nil,                            // 35: state.v1.VariantHistory.UpdatesEntry
-	nil,                            // 36: state.v1.CallerLog.UnroutableEntry
-	nil,                            // 37: state.v1.WatcherGroup.ListenersEntry
-	(v1.Reason)(0),                 // 38: dona.v1.Reason
-	(*v1.Endpoint)(nil),            // 39: dona.v1.Endpoint
-	(*Suspicions)(nil),             // 40: state.v1.Suspicions
-	(*BakeRollback)(nil),           // 41: state.v1.BakeRollback
-	(*v1.StartRolloutRequest)(nil), // 42: dona.v1.StartRolloutRequest
-	(*v1.AnalysisResult)(nil),      // 43: dona.v1.AnalysisResult
-	(*v1.BakeSettings)(nil),        // 44: dona.v1.BakeSettings
-	(v1.VariantStatus_Outcome)(0),  // 45: dona.v1.VariantStatus.Outcome
-	(*Leftovers)(nil),              // 46: state.v1.Leftovers
-	(*Histogram)(nil),              // 47: state.v1.Histogram
-	(v1.VariantStatus_Cause)(0),    // 48: dona.v1.VariantStatus.Cause
-	(*v1.FlagRule)(nil),            // 49: dona.v1.FlagRule
-	(*v1.FlagInfo)(nil),            // 50: dona.v1.FlagInfo
-	(*v1.VariantWeight)(nil),       // 51: dona.v1.VariantWeight
-	(*v1.ServicePolicy)(nil),       // 52: dona.v1.ServicePolicy
-	(*v1.Plan)(nil),                // 53: dona.v1.Plan
-	(*v1.CallerStatus)(nil),        // 54: dona.v1.CallerStatus
-	(*v1.EndpointError)(nil),       // 55: dona.v1.EndpointError
-	(*v1.Outage)(nil),              // 56: dona.v1.Outage
-	(*v1.SyncVariantsRequest)(nil), // 57: dona.v1.SyncVariantsRequest
+	(*FailureRates)(nil),           // 20: state.v1.FailureRates
+	(*FlagState)(nil),              // 21: state.v1.FlagState
+	(*FlagChangeRecord)(nil),       // 22: state.v1.FlagChangeRecord
+	(*FlagDefinition)(nil),         // 23: state.v1.FlagDefinition
+	(*Weights)(nil),                // 24: state.v1.Weights
+	(*Quarantine)(nil),             // 25: state.v1.Quarantine
+	(*QuarantinedVariant)(nil),     // 26: state.v1.QuarantinedVariant
+	(*Policy)(nil),                 // 27: state.v1.Policy
+	(*PlanState)(nil),              // 28: state.v1.PlanState
+	(*Planning)(nil),               // 29: state.v1.Planning
+	(*CallerLog)(nil),              // 30: state.v1.CallerLog
+	(*Watchers)(nil),               // 31: state.v1.Watchers
+	(*WatcherGroup)(nil),           // 32: state.v1.WatcherGroup
+	nil,                            // 33: state.v1.EndpointState.LabelsEntry
+	nil,                            // 34: state.v1.LastResortState.ServedMsEntry
+	nil,                            // 35: state.v1.VariantHistory.SyncedEntry
+	nil,                            // 36: state.v1.VariantHistory.UpdatesEntry
+	nil,                            // 37: state.v1.CallerLog.UnroutableEntry
+	nil,                            // 38: state.v1.WatcherGroup.ListenersEntry
+	(v1.Reason)(0),                 // 39: dona.v1.Reason
+	(*v1.Endpoint)(nil),            // 40: dona.v1.Endpoint
+	(*Suspicions)(nil),             // 41: state.v1.Suspicions
+	(*BakeRollback)(nil),           // 42: state.v1.BakeRollback
+	(*v1.StartRolloutRequest)(nil), // 43: dona.v1.StartRolloutRequest
+	(*v1.AnalysisResult)(nil),      // 44: dona.v1.AnalysisResult
+	(*v1.BakeSettings)(nil),        // 45: dona.v1.BakeSettings
+	(v1.VariantStatus_Outcome)(0),  // 46: dona.v1.VariantStatus.Outcome
+	(*Leftovers)(nil),              // 47: state.v1.Leftovers
+	(*Histogram)(nil),              // 48: state.v1.Histogram
+	(v1.VariantStatus_Cause)(0),    // 49: dona.v1.VariantStatus.Cause
+	(*v1.FlagRule)(nil),            // 50: dona.v1.FlagRule
+	(*v1.FlagInfo)(nil),            // 51: dona.v1.FlagInfo
+	(*v1.VariantWeight)(nil),       // 52: dona.v1.VariantWeight
+	(*v1.ServicePolicy)(nil),       // 53: dona.v1.ServicePolicy
+	(*v1.Plan)(nil),                // 54: dona.v1.Plan
+	(*v1.CallerStatus)(nil),        // 55: dona.v1.CallerStatus
+	(*v1.EndpointError)(nil),       // 56: dona.v1.EndpointError
+	(*v1.Outage)(nil),              // 57: dona.v1.Outage
+	(*v1.SyncVariantsRequest)(nil), // 58: dona.v1.SyncVariantsRequest
 }
 var file_state_v1_service_proto_depIdxs = []int32{
 	6,  // 0: state.v1.ServiceHead.cells:type_name -> state.v1.Cell
 	5,  // 1: state.v1.ExposureWindow.tallies:type_name -> state.v1.ExposureTally
-	38, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
-	39, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
-	32, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
+	39, // 2: state.v1.ExposureTally.reason:type_name -> dona.v1.Reason
+	40, // 3: state.v1.EndpointState.endpoint:type_name -> dona.v1.Endpoint
+	33, // 4: state.v1.EndpointState.labels:type_name -> state.v1.EndpointState.LabelsEntry
 	9,  // 5: state.v1.LastResortState.silent:type_name -> state.v1.SilentEndpoint
-	33, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
-	39, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	34, // 6: state.v1.LastResortState.served_ms:type_name -> state.v1.LastResortState.ServedMsEntry
+	40, // 7: state.v1.SilentEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	13, // 8: state.v1.Crashes.crashes:type_name -> state.v1.Crash
 	13, // 9: state.v1.Crashes.starting:type_name -> state.v1.Crash
 	19, // 10: state.v1.VariantHistory.variants:type_name -> state.v1.VariantRecord
-	34, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
-	35, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
+	35, // 11: state.v1.VariantHistory.synced:type_name -> state.v1.VariantHistory.SyncedEntry
+	36, // 12: state.v1.VariantHistory.updates:type_name -> state.v1.VariantHistory.UpdatesEntry
 	18, // 13: state.v1.VariantHistory.bake:type_name -> state.v1.Bake
-	40, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
-	41, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
+	41, // 14: state.v1.VariantHistory.suspicions:type_name -> state.v1.Suspicions
+	42, // 15: state.v1.VariantHistory.bake_rollback:type_name -> state.v1.BakeRollback
 	16, // 16: state.v1.VariantHistory.promotion_watch:type_name -> state.v1.PromotionWatch
 	15, // 17: state.v1.VariantHistory.recorded_promotion:type_name -> state.v1.RecordedPromotion
-	42, // 18: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
+	43, // 18: state.v1.PromotionWatch.spec:type_name -> dona.v1.StartRolloutRequest
 	17, // 19: state.v1.PromotionWatch.checks:type_name -> state.v1.WatchedCheck
-	43, // 20: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
-	43, // 21: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
-	44, // 22: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
+	44, // 20: state.v1.PromotionWatch.rejected:type_name -> dona.v1.AnalysisResult
+	44, // 21: state.v1.WatchedCheck.result:type_name -> dona.v1.AnalysisResult
+	45, // 22: state.v1.Bake.settings:type_name -> dona.v1.BakeSettings
 	0,  // 23: state.v1.VariantRecord.stage:type_name -> state.v1.VariantRecord.Stage
-	45, // 24: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
-	46, // 25: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
-	47, // 26: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
-	48, // 27: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
-	49, // 28: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
-	50, // 29: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
-	22, // 30: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
-	22, // 31: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
-	49, // 32: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
-	50, // 33: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
-	51, // 34: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
-	25, // 35: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
-	52, // 36: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
-	53, // 37: state.v1.PlanState.plan:type_name -> dona.v1.Plan
-	54, // 38: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
-	55, // 39: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
-	56, // 40: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
-	36, // 41: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
-	31, // 42: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
-	37, // 43: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
-	57, // 44: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	46, // 24: state.v1.VariantRecord.outcome:type_name -> dona.v1.VariantStatus.Outcome
+	47, // 25: state.v1.VariantRecord.served:type_name -> state.v1.Leftovers
+	48, // 26: state.v1.VariantRecord.usual:type_name -> state.v1.Histogram
+	49, // 27: state.v1.VariantRecord.cause:type_name -> dona.v1.VariantStatus.Cause
+	20, // 28: state.v1.VariantRecord.rates:type_name -> state.v1.FailureRates
+	50, // 29: state.v1.FlagState.rule:type_name -> dona.v1.FlagRule
+	51, // 30: state.v1.FlagState.info:type_name -> dona.v1.FlagInfo
+	23, // 31: state.v1.FlagChangeRecord.before:type_name -> state.v1.FlagDefinition
+	23, // 32: state.v1.FlagChangeRecord.after:type_name -> state.v1.FlagDefinition
+	50, // 33: state.v1.FlagDefinition.scalars:type_name -> dona.v1.FlagRule
+	51, // 34: state.v1.FlagDefinition.info:type_name -> dona.v1.FlagInfo
+	52, // 35: state.v1.Weights.weights:type_name -> dona.v1.VariantWeight
+	26, // 36: state.v1.Quarantine.variants:type_name -> state.v1.QuarantinedVariant
+	53, // 37: state.v1.Policy.policy:type_name -> dona.v1.ServicePolicy
+	54, // 38: state.v1.PlanState.plan:type_name -> dona.v1.Plan
+	55, // 39: state.v1.CallerLog.callers:type_name -> dona.v1.CallerStatus
+	56, // 40: state.v1.CallerLog.errors:type_name -> dona.v1.EndpointError
+	57, // 41: state.v1.CallerLog.outage:type_name -> dona.v1.Outage
+	37, // 42: state.v1.CallerLog.unroutable:type_name -> state.v1.CallerLog.UnroutableEntry
+	32, // 43: state.v1.Watchers.groups:type_name -> state.v1.WatcherGroup
+	38, // 44: state.v1.WatcherGroup.listeners:type_name -> state.v1.WatcherGroup.ListenersEntry
+	58, // 45: state.v1.VariantHistory.UpdatesEntry.value:type_name -> dona.v1.SyncVariantsRequest
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_service_proto_init() }
@@ -3148,14 +3264,14 @@ func file_state_v1_service_proto_init() {
 	file_state_v1_outcomes_proto_init()
 	file_state_v1_rollout_proto_init()
 	file_state_v1_service_proto_msgTypes[6].OneofWrappers = []any{}
-	file_state_v1_service_proto_msgTypes[21].OneofWrappers = []any{}
+	file_state_v1_service_proto_msgTypes[22].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_service_proto_rawDesc), len(file_state_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

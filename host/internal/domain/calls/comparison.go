@@ -93,7 +93,7 @@ func (b *Batch) addToComparison(tx store.Tx, r Rollout, counts *statev1.StepCoun
 		one := comparison.Call{
 			Canary: canary != sample.GetPinned(), Pinned: sample.GetPinned(), Share: sample.GetBasisPoints(), Client: sample.GetClient(), Count: 1,
 			Sample: sample, Route: sample.GetRoute(), Code: call.GetCode(), Latency: time.Duration(call.GetLatencyUs()) * time.Microsecond,
-			Note: b.notes[sample],
+			Note: b.notes[sample], Ended: time.UnixMilli(call.GetUnixMs()),
 		}
 		cannotSample := sample == nil && !call.GetSampling()
 		if cannotSample && !call.GetLastResort() && ofStep(call, r.Record) {

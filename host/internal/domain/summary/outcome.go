@@ -70,7 +70,7 @@ func (in *Input) compared() (lines []*evidence) {
 		parts = append(parts, "no requests")
 	}
 	if len(parts) > 0 {
-		lines = append(lines, &evidence{Label: "Compared", Text: strings.Join(parts, ", then ")})
+		lines = append(lines, &evidence{Label: "Compared", Text: strings.Join(parts, ", then "), OldText: in.stableFailures(a)})
 	}
 	lines = append(lines, in.consoleErrors()...)
 	hasFurtherFailures := in.Status.CanaryErrors > a.Failed || in.Status.CanaryAbandoned > 0
@@ -96,6 +96,14 @@ func comparedRequests(a comparison.Assessment) string {
 		text += fmt.Sprintf(", of which %d failed", a.Failed)
 	}
 	return text
+}
+
+// stableFailures puts the canary's failures in proportion. It is empty without any, or if an older host has counted them.
+func (in *Input) stableFailures(a comparison.Assessment) string {
+	if a.Failed == 0 || a.StableRequests == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s: %d of %s failed", in.stable(), a.StableFailed, count(a.StableRequests, "request"))
 }
 
 // maxConsoleWords leaves room for the evidence that follows.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/processes"
 	"github.com/dodona-project/dodona/host/internal/state/apperrors"
@@ -131,10 +133,11 @@ func (h history) serve(variants []string) {
 
 // Ending describes the end of a rollout.
 type Ending struct {
-	WasDeferred  bool    // it completes a deferred rollback or abort
-	Forced       bool    // an operator has skipped the remaining steps
-	GateReplaced bool    // a user's plugin has taken the place of dona-compare
-	FailureLimit float64 // for watching the variant that wins; see verdict.Plan.FailureLimit
+	WasDeferred  bool                  // it completes a deferred rollback or abort
+	Forced       bool                  // an operator has skipped the remaining steps
+	GateReplaced bool                  // a user's plugin has taken the place of dona-compare
+	FailureLimit float64               // for watching the variant that wins; see verdict.Plan.FailureLimit
+	Rates        *statev1.FailureRates // likewise
 }
 
 // TrackRollout records that a rollout has started, ended or been reopened. If it is automatic or
@@ -191,9 +194,10 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 			stable.Stage, stable.Reason = retiring, "replaced by "+canary.Variant
 			stable.StandbyMs = units.Seconds(*cmp.Or(spec.StandbySeconds, new(uint32(DefaultStandbySeconds)))).Milliseconds()
 			stable.MinCapacityPercent, stable.FailureLimit = minCapacity, end.FailureLimit
-			stable.Usual = usual
+			stable.Usual, stable.Rates = usual, end.Rates
 			if outcome == superseded { // the canary has been serving in stable's place
 				canary.StandbyMs, canary.FailureLimit = stable.StandbyMs, stable.FailureLimit
+				canary.Rates = proto.CloneOf(end.Rates)
 			}
 		}
 	})

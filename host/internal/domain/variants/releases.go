@@ -211,8 +211,9 @@ func (m *Manager) mayMoveTraffic(tx store.ReadTx, l *lineup) (bool, error) {
 // evaluate returns the findings to report for a release, the strongest first.
 func (l *lineup) evaluate(r release, stored *statev1.ReleaseOutcomes, wall time.Time) []judge.Finding {
 	q := judge.Question{Promoted: r.phase != inSteps, Ignored: verdict.PlanOf(r.Spec).LimitedSymptoms()}
-	if standby := l.record(r.Earlier[0]); standby.GetFailingSuccessor() == r.Variant && standby.FailingSymptom == "" {
-		// The failures exceed the user's own limit.
+	standby := l.record(r.Earlier[0])
+	failsAsAWhole := standby.GetFailingSuccessor() == r.Variant && standby.FailingSymptom == ""
+	if exceedsOwnLimit := failsAsAWhole && !standby.GetRates().GetBelowLimit(); exceedsOwnLimit {
 		q.Ignored = slices.DeleteFunc(q.Ignored, func(symptom string) bool { return symptom == classify.Failure.String() })
 	}
 	if r.ID != l.rollout.GetId() {
