@@ -12,6 +12,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/apply"
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
+	"github.com/dodona-project/dodona/host/internal/domain/members"
 	"github.com/dodona-project/dodona/host/internal/domain/notify"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
@@ -149,7 +150,8 @@ func (h *Host) wire() error {
 			h.alarms.RaiseFor("crossing/"+report.Service, report.Crossing+"; see dona attest fetch --all", time.Hour)
 		}
 	}
-	h.metrics.MustRegister(tracker)
+	fleet := members.NewMonitor(st.Store, &h.alarms, h.log.Named("members"))
+	h.metrics.MustRegister(tracker, fleet)
 
 	h.alarms.Poll("outage", tracker.Alarms)
 	h.alarms.Poll("certificate", tracker.CertificateAlarms)
@@ -180,6 +182,7 @@ func (h *Host) wire() error {
 		loop.New("checks", checks.Run),
 		loop.New("checker", checker.Run),
 		loop.New("pool", p.pool.Run),
+		loop.New("members", fleet.Run),
 		loop.New("supply", supplier.Run),
 		loop.New("reports", control.Reports.Run),
 		loop.New("callers", tracker.Run),

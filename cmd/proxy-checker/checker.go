@@ -88,7 +88,7 @@ func newChecker(s *settings.Settings, log *slog.Logger, stderr io.Writer) (_ *ch
 	c.probes = newProbes(c.plugins)
 	config := session.Config{
 		Addresses: s.Addresses, CheckerID: s.CheckerID, InstanceID: s.InstanceID, Levels: s.Levels, MaxInFlight: s.MaxInFlight,
-		Credentials: insecure.NewCredentials(), Prober: c.probes, Log: log,
+		Credentials: insecure.NewCredentials(), Prober: c.probes, Log: log, Version: startup.Version(),
 	}
 	if s.TLS != nil {
 		if c.identity, err = s.TLS.Open(strings.Join(s.Addresses, ","), log); err != nil {

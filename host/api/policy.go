@@ -233,6 +233,10 @@ var Policy = map[string]Rule{
 
 	controlplanev1.PoolTraffic_GetTraffic_FullMethodName: allServices(Viewer),
 
+	controlplanev1.Members_ListMembers_FullMethodName:      admin(Viewer),
+	controlplanev1.Members_ForgetMembers_FullMethodName:    admin(),
+	controlplanev1.Members_CheckerHeartbeat_FullMethodName: {Roles: checkers, Object: "checker_id", MaxBytes: smallMessage, Rate: 10, Burst: 40, Class: Vital},
+
 	donav1.HostAdmin_ListPlugins_FullMethodName:    admin(Viewer),
 	donav1.HostAdmin_ReloadPlugin_FullMethodName:   pluginReload(),
 	donav1.HostAdmin_ResetPlugin_FullMethodName:    admin(),

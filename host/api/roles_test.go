@@ -59,7 +59,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
 		reads    = "ListFlags ListFlagChanges Diff Export GetStatus WatchStatus WatchVariant ListServiceSummaries ListRollouts GetRollout GetRolloutRecords ListAuditEntries GetEvidence Explain ListServices ListArtifacts ListReleases GetAttestation "
-		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers GetAvailability GetTraffic ListRegions GetAttestationIndex ListRecentFlows "
+		viewer   = reads + "GetHost ListPlugins ListProxies ListWorkers ListMembers GetAvailability GetTraffic ListRegions GetAttestationIndex ListRecentFlows "
 		deployer = reads + "Apply SetFlag RevertFlag EvaluateChecks CreatePreview StartRollout ControlRollout SetWeights SetServicePolicy RegisterArtifact CreateRelease StartDeployment DeleteService DeleteRelease DeleteArtifact "
 		admin    = "all but the data plane's"
 		nobody   = "none"
@@ -70,7 +70,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/svc/dashboard": viewer + "IssueSvid", s.newToken("viewer").Token: viewer,
 		"/ns/shop/sa/ci": deployer, s.newToken("deployer", "web").Token: deployer,
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
-		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
+		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid CheckerHeartbeat", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
 		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints SyncVariants",
 		extractionToken:  nobody, "": nobody,
 	} {
@@ -83,7 +83,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 					want = codes.Unimplemented
 				case may == nobody:
 					want = codes.Unauthenticated
-				case in(anyone+may) || may == admin && !in(workload+worker+checker+pins):
+				case in(anyone+may) || may == admin && !in(workload+worker+checker+pins+"CheckerHeartbeat"):
 					want = codes.OK
 				}
 				if method == donav1.Access_CreateApiToken_FullMethodName && access.IsToken(credential) {

@@ -120,6 +120,7 @@ func NewEdge(o Options) (*Edge, error) {
 		controlplanev1.RegisterPoolAdminServer(both, controlplanev1.UnimplementedPoolAdminServer{})
 	}
 	controlplanev1.RegisterPoolTrafficServer(both, newPoolTrafficServer(o.PoolAdmin))
+	controlplanev1.RegisterMembersServer(both, newMembersServer(o.HostAdmin))
 	donav1.RegisterInsightsServer(both, &insightsServer{c: o.ControlPlane})
 	donav1.RegisterFlagsServer(both, &flagsServer{c: o.ControlPlane})
 	donav1.RegisterDeclarativeServer(both, newDeclarativeServer(o.ControlPlane))

@@ -99,6 +99,7 @@ var kinds = func() map[string][]string {
 		"pool.upstream":      "name enabled",
 		"pool.import":        "added rejected",
 		"pool.proxy":         "proxy_id action",
+		"pool.forget":        "count members",
 		"pool.drain":         "proxy_id worker_id assignment_epoch state",
 		"pool.extract":       "extraction_id count proxy_ids",
 	} {

@@ -87,6 +87,7 @@ type census struct {
 	draining map[string]bool  // by proxy
 	holders  map[string]*crew // workers that hold expired proxies
 	wants    []*want
+	sessions map[string]map[string]uint32 // sticky sessions, by worker and proxy
 }
 
 // readCensus returns nil if there is no configuration or no worker.
@@ -99,7 +100,7 @@ func (p *Pool) readCensus(tx store.ReadTx) (*census, error) {
 	if err != nil || len(crews) == 0 {
 		return nil, err
 	}
-	c := &census{now: tx.Now().UnixMilli(), config: have.config, draining: map[string]bool{}, holders: map[string]*crew{}}
+	c := &census{now: tx.Now().UnixMilli(), config: have.config, draining: map[string]bool{}, holders: map[string]*crew{}, sessions: map[string]map[string]uint32{}}
 	if c.names, err = upstreamNames(tx, have); err != nil {
 		return nil, err
 	}
@@ -119,6 +120,7 @@ func (p *Pool) readCensus(tx store.ReadTx) (*census, error) {
 		}
 		w.Draining = len(crew.drains.Tickets)
 		c.workers = append(c.workers, w)
+		c.sessions[crew.id] = sessionCounts(crew.runtime)
 		for _, t := range crew.drains.Tickets {
 			c.draining[t.ProxyId] = true
 		}
@@ -213,6 +215,9 @@ func (c *census) supply(out ownership.Upstream, u *poolconfig.Upstream, proxies 
 		if w := workers[proxy.Owner]; w != nil {
 			w.Slots = max(w.Slots-1, 0)
 		}
+	}
+	for worker, owned := range out.Owned {
+		orderBySessions(owned, out.Unhealthy[worker], c.sessions[worker])
 	}
 	if u.Enabled && !u.Shared && len(c.wants) > 0 {
 		keepWanted(&out, u.Labels, proxies, c.draining, workers, c.wants)

@@ -39,6 +39,7 @@ const titles = new Map(
     "pool.config": "Pool configured",
     "pool.drain": "Drain",
     "pool.extract": "Proxies extracted",
+    "pool.forget": "Gateways or checkers forgotten",
     "pool.import": "Proxies imported",
     "pool.proxy": "Proxy changed",
     "pool.routing": "Routing changed",

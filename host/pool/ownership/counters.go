@@ -33,6 +33,12 @@ func PackCounters(counters []*controlplanev1.RuntimeCounter) []byte {
 		}
 		active, reserved = append(active, c.Active), append(reserved, c.Reserved)
 		some |= c.Reserved
+		if c.Sessions > 0 && all.Sessions == nil {
+			all.Sessions = make([]uint32, len(active)-1, n)
+		}
+		if all.Sessions != nil {
+			all.Sessions = append(all.Sessions, c.Sessions)
+		}
 	}
 	if all.Ids, all.Active = ids, active; some != 0 {
 		all.Reserved = reserved

@@ -77,6 +77,7 @@ var requiredFlags = map[string]string{
 	"plugin new":        "--module-dir nowhere",
 	"pool serve":        "--print-config",
 	"pool extract":      "--upstream acme",
+	"pool forget":       "--all",
 	"pool routing set":  "--enabled",
 }
 

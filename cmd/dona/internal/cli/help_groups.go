@@ -25,6 +25,7 @@ var commandGroups = map[string][]helpGroup{
 		{"Use a proxy list", "serve check"},
 		{"Inspect a pool", "availability proxies workers"},
 		{"Configure a pool", "config upstream routing"},
+		{"Watch gateways and checkers", "members forget"},
 		{"Manage proxies", "import extract disable enable drain remove"},
 	},
 	"dona plugin": {

@@ -53,7 +53,7 @@ func startPool(t *testing.T, flags ...string) *pool {
 // publish configures the upstream with these proxies and further settings in YAML.
 func (p *pool) publish(addresses []string, settings string) {
 	p.t.Helper()
-	request := &controlplanev1.PublishConfigRequest{Yaml: fmt.Sprintf(`
+	p.publishDocument(fmt.Sprintf(`
 cluster: {id: c1}
 upstreams:
   - name: dc
@@ -63,7 +63,12 @@ upstreams:
     %s
 routings:
   - {name: all, upstreams: [{name: dc}]}
-`, strings.Join(addresses, ", "), settings)}
+`, strings.Join(addresses, ", "), settings))
+}
+
+func (p *pool) publishDocument(yaml string) {
+	p.t.Helper()
+	request := &controlplanev1.PublishConfigRequest{Yaml: yaml}
 	var err error
 	systest.Until(p.t, "the host's probe plugin", func() bool {
 		_, err = p.admin.PublishConfig(p.t.Context(), request)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
@@ -44,6 +45,13 @@ const (
 	mostWait     = 5 * time.Second
 )
 
+// reconnect shortens gRPC's longest delay of two minutes, so that a checker returns after an
+// outage before the hosts report it as missing.
+var reconnect = grpc.ConnectParams{
+	Backoff:           grpcbackoff.Config{BaseDelay: time.Second, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 15 * time.Second},
+	MinConnectTimeout: 20 * time.Second,
+}
+
 // A Prober makes checks with probe plugins.
 type Prober interface {
 	// Probes are those that can be used now.
@@ -59,6 +67,7 @@ type Config struct {
 	Addresses   []string // of the control plane's hosts
 	CheckerID   string
 	InstanceID  string
+	Version     string
 	Levels      []controlplanev1.CheckLevel
 	MaxInFlight int
 	Credentials credentials.TransportCredentials
@@ -84,6 +93,8 @@ type Session struct {
 	idle      atomic.Bool
 	link      link
 
+	registered chan struct{} // closed at the first registration
+
 	hosts []*grpc.ClientConn // since Run
 	at    atomic.Int64       // the one to ask
 }
@@ -99,7 +110,10 @@ var errFatal = errors.New("non-retryable error")
 
 // New returns a session, which Run starts.
 func New(c Config) *Session {
-	return &Session{config: c, tasks: make(chan *controlplanev1.CheckTask, c.MaxInFlight), done: make(chan result, c.MaxInFlight)}
+	return &Session{
+		config: c, tasks: make(chan *controlplanev1.CheckTask, c.MaxInFlight), done: make(chan result, c.MaxInFlight),
+		registered: make(chan struct{}),
+	}
 }
 
 // Connected reports whether the control plane has this checker on a stream.
@@ -133,6 +147,7 @@ func (s *Session) Run(ctx context.Context, limit time.Duration) error {
 		workers.Go(func() { s.work(checking, taking.Done()) })
 	}
 	reporter.Go(func() { s.report(reporting) })
+	reporter.Go(func() { s.heartbeats(taking, ctx, reporting) })
 	workers.Go(func() { s.watch(taking) })
 	err = s.stay(ctx)
 	s.connected.Store(false)
@@ -153,7 +168,7 @@ func (s *Session) Run(ctx context.Context, limit time.Duration) error {
 func (s *Session) dial() (hosts []*grpc.ClientConn, err error) {
 	for _, address := range s.config.Addresses {
 		conn, err := grpc.NewClient(address,
-			grpc.WithTransportCredentials(s.config.Credentials), grpc.WithDisableServiceConfig(),
+			grpc.WithTransportCredentials(s.config.Credentials), grpc.WithDisableServiceConfig(), grpc.WithConnectParams(reconnect),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 20 * time.Second, Timeout: 5 * time.Second}))
 		if err != nil {
 			for _, h := range hosts {
@@ -265,7 +280,9 @@ func (s *Session) register(ctx context.Context, api controlplanev1.CheckerContro
 	if resp.ProtocolVersion != protocol {
 		return 0, fmt.Errorf("%w: the control plane uses protocol version %d, this checker uses %d", errFatal, resp.ProtocolVersion, protocol)
 	}
-	s.Registrations.Add(1)
+	if s.Registrations.Add(1) == 1 {
+		close(s.registered)
+	}
 	names := make([]string, len(probes))
 	for i, p := range probes {
 		names[i] = p.Name

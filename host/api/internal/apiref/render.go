@@ -29,7 +29,7 @@ var pages = []page{
 		donav1.File_dona_v1_flags_proto, donav1.File_dona_v1_insights_proto, donav1.File_dona_v1_sync_proto, donav1.File_dona_v1_cluster_plugins_proto,
 		donav1.File_dona_v1_evaluation_proto,
 	}, introduction, serviceLimits},
-	{"docs/reference/api-egress.md", []protoreflect.FileDescriptor{controlplanev1.File_controlplane_v1_controlplane_proto, controlplanev1.File_controlplane_v1_traffic_proto}, egressIntroduction, egressLimits},
+	{"docs/reference/api-egress.md", []protoreflect.FileDescriptor{controlplanev1.File_controlplane_v1_controlplane_proto, controlplanev1.File_controlplane_v1_traffic_proto, controlplanev1.File_controlplane_v1_members_proto}, egressIntroduction, egressLimits},
 }
 
 // writer writes one page.

@@ -88,6 +88,7 @@ func showOverview(a *cliapp.App, c *cliapp.Conn) error {
 	if a.JSON {
 		return a.PrintProto(reply)
 	}
+	defer mentionPool(a, c)
 	if len(reply.GetServices()) == 0 {
 		return a.PrintLines(noServicesMessage(c))
 	}
