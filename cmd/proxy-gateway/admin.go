@@ -60,6 +60,7 @@ var (
 	descReused      = describe("reused_connections_total", "Requests sent on a pooled connection.")
 	descPanics      = describe("panics_total", "Panics recovered and logged.")
 	descBytes       = describe("tunnel_bytes_total", "Tunnel bytes; up = from clients.", "direction")
+	descAllBytes    = describe("bytes_total", "Bytes of finished requests and tunnels, as in the access log; up = from clients.", "direction")
 	descReported    = describe("outcomes_reported_total", "Outcomes delivered to the control plane.")
 	descDropped     = describe("outcomes_dropped_total", "Outcomes dropped because the queue was full.")
 	descSessions    = describe("sessions_total", "Registrations with the control plane.")
@@ -68,7 +69,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (m metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descReplayed, descEjected, descEjections, descLogDropped, descDirect, descReused, descPanics, descBytes, descReported, descDropped, descSessions, descRefused} {
+	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descReplayed, descEjected, descEjections, descLogDropped, descDirect, descReused, descPanics, descBytes, descAllBytes, descReported, descDropped, descSessions, descRefused} {
 		to <- d
 	}
 }
@@ -118,6 +119,8 @@ func (m metrics) Collect(to chan<- prometheus.Metric) {
 	counter(descPanics, float64(s.Panics.Load()))
 	counter(descBytes, float64(s.Up.Load()), "up")
 	counter(descBytes, float64(s.Down.Load()), "down")
+	counter(descAllBytes, float64(s.BytesUp.Load()), "up")
+	counter(descAllBytes, float64(s.BytesDown.Load()), "down")
 	counter(descReported, float64(w.Reported))
 	counter(descDropped, float64(w.Dropped))
 	counter(descSessions, float64(w.Sessions))

@@ -102,6 +102,9 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 		MaxConnections: uint32(s.Limits.Connections), Own: own, Log: log, AcceptSOCKS4: true,
 		OnView:  g.viewChanged,
 		OnState: g.stateChanged,
+
+		MarksRequests: true,
+		Sessions:      func() map[string]uint32 { return g.server.SessionCounts() },
 	}
 	if s.TLS != nil {
 		if g.identity, err = s.TLS.Open(s.ControlPlane, log); err != nil {
@@ -112,7 +115,10 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	if g.worker, err = worker.New(config); err != nil {
 		return nil, err
 	}
-	o := forward.Options{Routes: routes{g.worker}, Dialer: dialer, Limits: s.Limits, Report: g.worker.Report, Log: log, Ejection: s.Ejection, Sessions: s.Sessions}
+	o := forward.Options{
+		Routes: routes{g.worker}, Dialer: dialer, Limits: s.Limits, Log: log, Ejection: s.Ejection, Sessions: s.Sessions,
+		Report: g.worker.Report, MarkRequests: true,
+	}
 	if s.AccessLog != "" {
 		if g.access, err = accesslog.Open(s.AccessLog, log); err != nil {
 			return nil, fmt.Errorf("access log: %w", err)

@@ -39,6 +39,12 @@ type Config struct {
 	MaxConnections uint32
 	// AcceptSOCKS4 lets the host assign SOCKS4 and SOCKS4A proxies. See upstream.Dialer.Tunnel.
 	AcceptSOCKS4 bool
+	// MarksRequests promises that exactly one outcome of each request has Outcome.Request.
+	// Otherwise the hosts' traffic totals count each success as a request.
+	MarksRequests bool
+	// Sessions, if set, returns the number of sticky sessions by proxy ID for each runtime
+	// report. The hosts move proxies without sessions first.
+	Sessions func() map[string]uint32
 
 	// Credentials secure the connections; nil = plaintext, for loopback.
 	Credentials credentials.TransportCredentials

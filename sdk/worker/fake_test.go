@@ -81,6 +81,7 @@ type plane struct {
 
 	safety *durationpb.Duration // what it says of the margin; nil = nothing
 	grace  *controlplanev1.OutageGrace
+	totals bool
 }
 
 func newPlane() *plane {
@@ -297,7 +298,7 @@ func (s *server) ReportRuntime(ctx context.Context, r *controlplanev1.ReportRunt
 	s.report = r.GetReportSequence()
 	s.expires = time.Now().Add(ttl)
 	s.reports = append(s.reports, r)
-	return &controlplanev1.ReportRuntimeResponse{AcceptedSequence: s.report, RevokeProxyIds: s.revoke}, nil
+	return &controlplanev1.ReportRuntimeResponse{AcceptedSequence: s.report, RevokeProxyIds: s.revoke, KeepsTotals: s.totals}, nil
 }
 
 func (s *server) ReportOutcomes(stream grpc.ClientStreamingServer[controlplanev1.OutcomeBatch, controlplanev1.ReportOutcomesResponse]) error {

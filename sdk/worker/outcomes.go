@@ -6,6 +6,7 @@ import (
 	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -25,9 +26,10 @@ const (
 	sendEvery   = time.Second            // less when a batch is full
 	busyEvery   = 100 * time.Millisecond // while there are several batches to share a call
 	maxHostName = 253
+	maxClient   = 128
 )
 
-// Outcome is the result of one attempt through a proxy.
+// Outcome is the result of one attempt through a proxy, the end of a request, or both.
 type Outcome struct {
 	ProxyID    string
 	Routing    string
@@ -41,6 +43,21 @@ type Outcome struct {
 
 	Verdict    controlplanev1.Outcome_Verdict // of outlier detection, if the worker has it
 	EjectedFor time.Duration                  // with VERDICT_EJECTED and VERDICT_BANNED
+
+	// For the hosts' traffic totals; see [Config.MarksRequests].
+	Client             string                         // the login, or the IP address without one
+	BytesUp, BytesDown int64                          // with Request
+	Connect            time.Duration                  // the time to establish a tunnel
+	Request            controlplanev1.Outcome_Request // set on one outcome of each request, when it has ended
+	NoAttempt          bool                           // there was none, or another outcome reports it
+
+	SiteBan   bool // the ban applies only to TargetHost
+	ClientBan bool // the client reported the ban, which applies only to that client
+}
+
+// onlyForTotals reports whether a host without traffic totals has no use for the outcome.
+func (o *Outcome) onlyForTotals() bool {
+	return o.NoAttempt && (o.Verdict == controlplanev1.Outcome_VERDICT_INCONCLUSIVE || o.ClientBan)
 }
 
 // outcomes is the queue: a ring that grows up to MaxOutcomes. The first inFlight of it are
@@ -53,22 +70,28 @@ type outcomes struct {
 	reported uint64
 	dropped  uint64
 	more     chan struct{} // a batch is full
+
+	id     uint64      // 0 unless requests are marked
+	totals atomic.Bool // a host has reported that it keeps traffic totals
 }
 
 const firstRing = 1024
 
 // Report queues an outcome for the host. It never blocks on the network.
 func (w *Worker) Report(o Outcome) {
+	if o.onlyForTotals() && !w.outcomes.totals.Load() {
+		return
+	}
 	if o.At.IsZero() {
 		o.At = time.Now()
 	}
-	if w.outcomes.put(o) {
+	if w.outcomes.put(&o) {
 		signal(w.outcomes.more)
 	}
 }
 
 // put adds an outcome and reports whether that fills a batch.
-func (q *outcomes) put(o Outcome) (full bool) {
+func (q *outcomes) put(o *Outcome) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.n >= MaxOutcomes || o.Stage == 0 {
@@ -82,7 +105,7 @@ func (q *outcomes) put(o Outcome) (full bool) {
 		}
 		q.ring, q.head = larger, 0
 	}
-	*q.at(q.n) = o
+	*q.at(q.n) = *o
 	q.n++
 	return (q.n-q.inFlight)%maxBatch == 0
 }
@@ -102,16 +125,25 @@ func (q *outcomes) restart() {
 	q.inFlight = 0
 }
 
-// take returns the next outcomes that are in no batch, and counts them as in flight.
-func (q *outcomes) take(most int) []Outcome {
+// take returns a batch of the next outcomes that are in none, and counts them as in flight.
+func (q *outcomes) take(most int) *controlplanev1.OutcomeBatch {
+	b := &controlplanev1.OutcomeBatch{QueueId: q.id}
 	q.mu.Lock()
-	defer q.mu.Unlock()
-	out := make([]Outcome, 0, min(most, q.n-q.inFlight))
-	for len(out) < cap(out) {
-		out = append(out, *q.at(q.inFlight))
-		q.inFlight++
+	if q.id != 0 {
+		b.Offset, b.Dropped = q.reported+uint64(q.inFlight), q.dropped
 	}
-	return out
+	ring, first, n := q.ring, q.head+q.inFlight, min(most, q.n-q.inFlight)
+	q.inFlight += n
+	q.mu.Unlock()
+
+	// Only done, which the same goroutine calls, writes to these slots.
+	messages := make([]controlplanev1.Outcome, n)
+	b.Outcomes = make([]*controlplanev1.Outcome, n)
+	for i := range n {
+		b.Outcomes[i] = &messages[i]
+		ring[(first+i)&(len(ring)-1)].fill(&messages[i])
+	}
+	return b
 }
 
 // done forgets the first outcomes, which a host has.
@@ -185,11 +217,13 @@ func (m *mailer) send(ctx context.Context) error {
 		// would make one small call after another.
 		for len(m.batches) < maxBatches && !drained {
 			next := q.take(m.batch)
-			if drained = len(next) < m.batch; len(next) == 0 {
+			drained = len(next.Outcomes) < m.batch
+			if len(next.Outcomes) == 0 {
 				break
 			}
 			m.sequence++
-			m.batches = append(m.batches, m.newBatch(m.sequence, next))
+			next.WorkerId, next.SessionId, next.Sequence = m.w.config.WorkerID, m.id, m.sequence
+			m.batches = append(m.batches, next)
 		}
 		if len(m.batches) == 0 {
 			return nil
@@ -244,20 +278,18 @@ func (s *session) deliver(ctx context.Context, avoid int, batches []*controlplan
 	return accepted, h, err
 }
 
-func (s *session) newBatch(sequence uint64, list []Outcome) *controlplanev1.OutcomeBatch {
-	b := &controlplanev1.OutcomeBatch{WorkerId: s.w.config.WorkerID, SessionId: s.id, Sequence: sequence}
-	messages := make([]controlplanev1.Outcome, len(list))
-	b.Outcomes = make([]*controlplanev1.Outcome, len(list))
-	for i, o := range list {
-		b.Outcomes[i] = &messages[i]
-		messages[i] = controlplanev1.Outcome{
-			ProxyId: o.ProxyID, Routing: o.Routing, Stage: o.Stage, Success: o.Success, ErrorClass: o.Class,
-			LatencyMs: uint32(min(max(0, o.Latency.Milliseconds()), math.MaxUint32)), Status: httpStatus(o.Status),
-			UnixMs: o.At.UnixMilli(), TargetHost: text(o.TargetHost, maxHostName),
-			Verdict: o.Verdict, EjectedMs: uint32(min(max(0, o.EjectedFor.Milliseconds()), math.MaxUint32)),
-		}
-	}
-	return b
+func (o *Outcome) fill(m *controlplanev1.Outcome) {
+	m.ProxyId, m.Routing, m.TargetHost = o.ProxyID, o.Routing, text(o.TargetHost, maxHostName)
+	m.Stage, m.Success, m.ErrorClass, m.Status = o.Stage, o.Success, o.Class, httpStatus(o.Status)
+	m.UnixMs, m.LatencyMs, m.ConnectMs = o.At.UnixMilli(), milliseconds(o.Latency), milliseconds(o.Connect)
+	m.Verdict, m.EjectedMs = o.Verdict, milliseconds(o.EjectedFor)
+	m.Client, m.Request, m.NoAttempt = text(o.Client, maxClient), o.Request, o.NoAttempt
+	m.BytesUp, m.BytesDown = uint64(max(o.BytesUp, 0)), uint64(max(o.BytesDown, 0))
+	m.SiteBan, m.ClientBan = o.SiteBan, o.ClientBan
+}
+
+func milliseconds(d time.Duration) uint32 {
+	return uint32(min(max(0, d.Milliseconds()), math.MaxUint32))
 }
 
 // httpStatus is a status that a message may have; 0 = none.

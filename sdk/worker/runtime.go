@@ -139,6 +139,9 @@ func (r *reporter) send(ctx context.Context) error {
 		r.retry.Applied()
 		r.w.revoke(answer.GetRevokeProxyIds())
 		r.w.reported.Store(r.w.now())
+		if answer.GetKeepsTotals() { // a session outlives an upgrade of the hosts
+			r.w.outcomes.totals.Store(true)
+		}
 		if request.Draining && !answer.GetOwnsProxies() {
 			r.w.released.Store(true)
 		}
@@ -160,37 +163,43 @@ func (r *reporter) farewell(ctx context.Context) {
 	}
 }
 
-// counters is what is used: proxies that are not are left out. Slots that are not used
-// and in no View are forgotten.
+// counters lists the proxies that are in use or have sessions. It forgets the slots that are
+// unused and in no View.
 func (w *Worker) counters(most int) []*controlplanev1.RuntimeCounter {
+	var sessions map[string]uint32
+	if w.config.Sessions != nil {
+		sessions = w.config.Sessions()
+	}
 	w.slots.mu.Lock()
 	defer w.slots.mu.Unlock()
 	var out []*controlplanev1.RuntimeCounter
 	for _, id := range slices.Sorted(maps.Keys(w.slots.byID)) {
 		s := w.slots.byID[id]
 		active, reserved := s.counts()
-		if active+reserved == 0 {
-			if s.retired.Load() {
-				delete(w.slots.byID, id)
-			}
-			continue
+		retired := s.retired.Load()
+		switch {
+		case active+reserved == 0 && retired:
+			delete(w.slots.byID, id)
+		case active+reserved > 0 || sessions[id] > 0:
+			out = append(out, &controlplanev1.RuntimeCounter{ProxyId: id, Active: active, Reserved: reserved, Draining: retired, Sessions: sessions[id]})
 		}
-		out = append(out, &controlplanev1.RuntimeCounter{ProxyId: id, Active: active, Reserved: reserved, Draining: s.retired.Load()})
 	}
 	if most > 0 && len(out) > most {
-		// What drains comes first: of others a host learns by the next report.
-		slices.SortStableFunc(out, func(a, b *controlplanev1.RuntimeCounter) int {
-			if a.Draining == b.Draining {
-				return cmp.Compare(a.ProxyId, b.ProxyId)
-			}
-			if a.Draining {
-				return -1
-			}
-			return 1
-		})
+		slices.SortStableFunc(out, func(a, b *controlplanev1.RuntimeCounter) int { return cmp.Compare(urgency(b), urgency(a)) })
 		out = out[:most]
 	}
 	return out
+}
+
+// urgency ranks the counters of a report that cannot have them all.
+func urgency(c *controlplanev1.RuntimeCounter) int {
+	switch {
+	case c.Draining:
+		return 2
+	case c.Active+c.Reserved > 0:
+		return 1
+	}
+	return 0
 }
 
 // revoke stops new uses of proxies until they are assigned anew.

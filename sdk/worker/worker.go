@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,6 +75,9 @@ func New(config Config) (*Worker, error) {
 	w := &Worker{config: config, health: hosts.New(len(addresses), config.random), base: time.Now(),
 		aged: make(chan struct{}, 1), idle: make(chan struct{}, 1)}
 	w.outcomes.more = make(chan struct{}, 1)
+	if config.MarksRequests {
+		w.outcomes.id = rand.Uint64() | 1
+	}
 	w.maxStale.Store(int64(defaultMaxStale))
 	w.margin.Store(int64(config.margin(nil)))
 	for i, a := range addresses {

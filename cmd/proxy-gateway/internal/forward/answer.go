@@ -195,7 +195,7 @@ func noResponse(err error) *refusal {
 func (c *client) answer(r *refusal) bool {
 	if r.silent {
 		c.problem = "client_disconnected"
-		c.logAccess()
+		c.finish()
 		return false
 	}
 	c.s.Stats.Own[r.status].Add(1)
@@ -211,7 +211,8 @@ func (c *client) answer(r *refusal) bool {
 		return r.append(to, c.proxyID, c.q.Method != http.MethodHead, last)
 	})
 	c.status, c.problem = r.status, r.token
-	if c.logAccess(); !sent {
+	c.finish()
+	if !sent {
 		return false
 	}
 	if last {

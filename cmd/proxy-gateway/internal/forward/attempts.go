@@ -239,7 +239,7 @@ func (c *client) outcome(w *way, stage controlplanev1.Outcome_Stage, class contr
 	took := time.Since(w.began)
 	o := worker.Outcome{
 		ProxyID: w.at.proxyID, Routing: w.routing, Stage: stage, Success: class == 0, Class: class, Status: status,
-		Latency: took, At: w.began.Add(took), TargetHost: c.q.Target.Host(),
+		Latency: took, At: w.began.Add(took), TargetHost: c.q.Target.Host(), Client: c.identity(),
 	}
 	if class != 0 {
 		o.Verdict = controlplanev1.Outcome_VERDICT_INCONCLUSIVE
@@ -291,7 +291,7 @@ func (c *client) settle(w *way) {
 			c.s.Log.Warn("proxy ejected", "proxy", o.ProxyID, "routing", o.Routing, "ban", o.Verdict == controlplanev1.Outcome_VERDICT_BANNED,
 				"duration", o.EjectedFor, "class", o.Class, "status", o.Status)
 		}
-		c.s.Report(o)
+		c.report(&o)
 	}
 	if result.ProxyID == "" {
 		if len(c.failures) > 0 {
@@ -317,7 +317,14 @@ func (c *client) settle(w *way) {
 	if restored {
 		o.Verdict = controlplanev1.Outcome_VERDICT_RESTORED
 	}
-	if restored || !c.q.Connect { // a tunnel is reported when it closes
-		c.s.Report(o)
+	switch {
+	case restored:
+		o.NoAttempt = c.q.Connect
+		c.report(&o)
+	case c.q.Connect: // it is reported when it closes
+	case c.s.MarkRequests && o.Status != http.StatusSwitchingProtocols:
+		c.held, c.latency = true, o.Latency
+	default:
+		c.report(&o)
 	}
 }

@@ -50,7 +50,7 @@ type banList struct {
 
 // clientKey identifies the client in a routing, across its sessions.
 func (c *client) clientKey(routing *worker.Routing) sessionKey {
-	return sessionKey{routing: routing.Name, client: cmp.Or(c.name, c.ip)}
+	return sessionKey{routing: routing.Name, client: c.identity()}
 }
 
 func (c *client) hasBanned(proxyID string) bool {
@@ -106,7 +106,7 @@ func (b *clientBans) replaced(key sessionKey, announced, actual string) {
 	if old := b.replacements.find(key, nil); old != nil {
 		b.replacements.remove(old)
 	}
-	b.replacements.add(key, actual)
+	b.replacements.add(key, actual, replacementTTL)
 }
 
 // meant returns the proxies that a client may mean by an ID that it was given.
@@ -167,6 +167,19 @@ func (c *client) reportBan() *refusal {
 		}
 	})
 	c.proxyID = ids[len(ids)-1]
+	c.reportClientBan(q.Target.Host(), ids, duration)
 	c.s.Log.Info("client reported a ban", "client", key.client, "routing", routing.Name, "proxy", c.proxyID, "duration", duration)
 	return &refusal{status: http.StatusOK, why: fmt.Sprintf("this client avoids proxy %s in routing %s for %v", c.proxyID, routing.Name, duration)}
+}
+
+// reportClientBan passes a client's report on to the hosts.
+func (c *client) reportClientBan(site string, proxyIDs []string, duration time.Duration) {
+	if !c.s.MarkRequests {
+		return
+	}
+	o := c.withoutAttempt()
+	o.Verdict, o.EjectedFor, o.TargetHost, o.ClientBan = controlplanev1.Outcome_VERDICT_BANNED, duration, site, true
+	for _, o.ProxyID = range proxyIDs {
+		c.report(&o)
+	}
 }

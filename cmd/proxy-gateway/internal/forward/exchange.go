@@ -127,7 +127,7 @@ func (c *client) exchange() bool {
 		}
 		return c.answer(no)
 	}
-	c.logAccess()
+	c.finish()
 	switch {
 	case last.broken:
 		c.conn.reset()

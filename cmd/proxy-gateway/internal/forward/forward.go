@@ -130,6 +130,10 @@ type Options struct {
 	Report  func(worker.Outcome) // must not block; nil = nobody wants to know
 	Log     *slog.Logger
 
+	// MarkRequests also reports the end of each request, with its bytes. A successful attempt is
+	// then reported in the same outcome.
+	MarkRequests bool
+
 	Ejection outlier.Config
 	Sessions bool                   // accept usernames of the form NAME-session-ID
 	Access   func(*accesslog.Entry) // must not block; nil = no access log
@@ -379,4 +383,6 @@ type Stats struct {
 	Led         [600]atomic.Int64 // by status: answers that came from elsewhere, tunnels as 200
 	Own         [600]atomic.Int64 // by status: answers that are the gateway's own
 	Up, Down    atomic.Int64      // bytes of tunnels, from clients and to them
+
+	BytesUp, BytesDown atomic.Int64 // of finished requests and tunnels, as in the access log
 }

@@ -25,7 +25,7 @@ func (c *client) repeatTried() Lease {
 			continue
 		}
 		if lease, _ := c.s.Routes.PickProxy(c.routing, f.ProxyID); lease != nil {
-			c.s.Report(f.Outcome)
+			c.report(&f.Outcome)
 			c.failures = slices.Delete(c.failures, i, i+1)
 			return lease
 		}

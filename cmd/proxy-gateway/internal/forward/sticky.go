@@ -15,6 +15,9 @@ import (
 // maxSticky limits the bindings. Beyond it, the least recently used one is evicted.
 const maxSticky = 1 << 16
 
+// activeFor is how long after its last request a session counts in the reports to the hosts.
+const activeFor = 30 * time.Minute
+
 // moveAfter is how many requests in a row must fail without a retry to move a failover session.
 const moveAfter = 2
 
@@ -32,9 +35,32 @@ type sessionKey struct{ routing, client, session string }
 type binding struct {
 	key         sessionKey
 	proxyID     string
+	how         *controlplanev1.Stickiness // when it was last used
 	since, used time.Time
 	uses        int          // requests that connected through the proxy; 0 = provisional
 	failures    atomic.Int32 // towards moveAfter; a success resets it without the lock
+}
+
+func (b *binding) expired(now time.Time) bool {
+	over := func(since time.Time, limit time.Duration) bool { return limit > 0 && now.Sub(since) >= limit }
+	return over(b.since, b.how.GetTtl().AsDuration()) || over(b.used, b.how.GetIdle().AsDuration())
+}
+
+// SessionCounts returns the number of active sessions by proxy ID.
+func (s *Server) SessionCounts() map[string]uint32 {
+	counts, now := map[string]uint32{}, time.Now()
+	s.sticky.mu.Lock()
+	defer s.sticky.mu.Unlock()
+	for e := s.sticky.recent.Front(); e != nil; e = e.Next() {
+		b := e.Value.(*binding)
+		if now.Sub(b.used) > activeFor {
+			break
+		}
+		if !b.expired(now) {
+			counts[b.proxyID]++
+		}
+	}
+	return counts
 }
 
 // find returns a binding that has not expired, or nil.
@@ -44,8 +70,8 @@ func (s *sticky) find(key sessionKey, how *controlplanev1.Stickiness) *binding {
 		return nil
 	}
 	b, now := e.Value.(*binding), time.Now()
-	over := func(since time.Time, limit time.Duration) bool { return limit > 0 && now.Sub(since) >= limit }
-	if over(b.since, how.GetTtl().AsDuration()) || over(b.used, how.GetIdle().AsDuration()) {
+	b.how = how
+	if b.expired(now) {
 		s.remove(b)
 		return nil
 	}
@@ -54,7 +80,7 @@ func (s *sticky) find(key sessionKey, how *controlplanev1.Stickiness) *binding {
 	return b
 }
 
-func (s *sticky) add(key sessionKey, proxyID string) *binding {
+func (s *sticky) add(key sessionKey, proxyID string, how *controlplanev1.Stickiness) *binding {
 	if s.entries == nil {
 		s.entries = map[sessionKey]*list.Element{}
 	}
@@ -62,7 +88,7 @@ func (s *sticky) add(key sessionKey, proxyID string) *binding {
 		s.remove(s.recent.Back().Value.(*binding))
 	}
 	now := time.Now()
-	b := &binding{key: key, proxyID: proxyID, since: now, used: now}
+	b := &binding{key: key, proxyID: proxyID, how: how, since: now, used: now}
 	s.entries[key] = s.recent.PushFront(b)
 	return b
 }
@@ -133,7 +159,7 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 		}
 	}
 	if lease, why = c.rotate(routing); lease != nil {
-		c.s.sticky.add(c.sessionKey(routing), lease.ProxyID())
+		c.s.sticky.add(c.sessionKey(routing), lease.ProxyID(), routing.Stickiness)
 	}
 	return lease, why
 }
@@ -145,7 +171,7 @@ func (c *client) rebind(routing *worker.Routing, b *binding) Lease {
 	c.tried = c.tried[:len(c.tried)-1]
 	if lease != nil {
 		c.s.sticky.remove(b)
-		c.s.sticky.add(b.key, lease.ProxyID())
+		c.s.sticky.add(b.key, lease.ProxyID(), routing.Stickiness)
 	}
 	return lease
 }
@@ -176,7 +202,7 @@ func (c *client) confirmBinding(w *way) bool {
 	ok := true
 	c.withBinding(c.routing, func(b *binding, strict bool) {
 		if b == nil {
-			b = c.s.sticky.add(c.sessionKey(c.routing), w.at.proxyID)
+			b = c.s.sticky.add(c.sessionKey(c.routing), w.at.proxyID, c.routing.Stickiness)
 		}
 		if b.proxyID != w.at.proxyID {
 			ok = !strict

@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"sync"
@@ -42,13 +43,14 @@ func (c *client) tunnel() bool {
 // endTunnel reports a tunnel and releases its proxy.
 func (c *client) endTunnel(w *way, class controlplanev1.ErrorClass) {
 	_ = w.conn.Close()
-	if w.failed != 0 { // and has been reported
-		class = w.failed
-	} else if w.lease != nil {
-		c.s.Report(c.outcome(w, controlplanev1.Outcome_STAGE_TUNNEL, class, 0))
+	c.sent, c.problem = w.conn.written, tokens[cmp.Or(w.failed, class)]
+	if w.failed != 0 || w.lease == nil { // a failure has been reported
+		c.finish()
+	} else {
+		o := c.outcome(w, controlplanev1.Outcome_STAGE_TUNNEL, class, 0)
+		o.Connect = w.handshake
+		c.finishWith(&o)
 	}
-	c.sent, c.problem = w.conn.written, tokens[class]
-	c.logAccess()
 	c.done(w)
 }
 

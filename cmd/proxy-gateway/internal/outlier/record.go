@@ -246,6 +246,7 @@ func (d *Detector) confirm(res *Result, now time.Time) (excluded []worker.Outcom
 			one.count = 1 // possibly a single outage of the target
 		}
 		if d.strike(res, &one.last, one.kind, one.count, now); one.last.EjectedFor > 0 {
+			one.last.NoAttempt = true
 			excluded = append(excluded, one.last.Outcome)
 		}
 	}
