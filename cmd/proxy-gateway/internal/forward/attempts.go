@@ -31,6 +31,8 @@ type attempts struct {
 	advice   outlier.Advice
 	banned   map[string]time.Time // by this client, until when; read-only
 	unable   []string             // sorted IDs of proxies that cannot reach the target
+	detour   *outlier.Detour      // of the current pick
+	page     uint64               // a hash of the method and path
 	picky    bool                 // the current pick accepts only preferred proxies
 	next     Lease                // reserved for the next attempt
 	last     *refusal             // the response if no further attempt succeeds
@@ -267,7 +269,7 @@ func (c *client) evidenceTarget(w *way) target.Target {
 
 // settle ends the attempts and reports them. w is the one that succeeded, or nil.
 func (c *client) settle(w *way) {
-	result := outlier.Result{Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures}
+	result := outlier.Result{Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures, Site: c.q.Target, Page: c.page}
 	var o worker.Outcome
 	if w != nil && w.lease != nil {
 		o = c.outcome(w, headers, 0, c.p.Status)

@@ -215,6 +215,7 @@ type gateway struct {
 	*forward.Server
 	t        testing.TB
 	address  string
+	socks    string
 	listener net.Listener
 	view     *routes
 	mu       sync.Mutex

@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"errors"
+	"hash/maphash"
 	"net"
 	"net/netip"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
+
+var pageSeed = maphash.MakeSeed()
 
 // way is an open connection on which the request goes to its target.
 type way struct {
@@ -102,6 +105,9 @@ func (c *client) forbidden(to target.Target, err error) *refusal {
 // lead finds a way for the request, or says what the client is answered.
 func (c *client) lead() (w *way, no *refusal) {
 	c.query = worker.Request{Target: c.q.Target, Method: c.q.Method, Client: c.name, ClientIP: c.ip, Sticky: c.session, Header: c.header}
+	if !c.q.Connect {
+		c.page = maphash.String(pageSeed, c.q.Method) + maphash.Bytes(pageSeed, c.q.Path)
+	}
 	if c.routing, c.addresses, no = c.rule(&c.query); no != nil {
 		return nil, no
 	}

@@ -143,8 +143,11 @@ func TestClientHelloIsReplayed(t *testing.T) {
 	}
 }
 
-// openSOCKS is open for a SOCKS5 client.
-func (g *gateway) openSOCKS() net.Conn {
+// socksAddress starts a SOCKS5 listener on first use.
+func (g *gateway) socksAddress() string {
+	if g.socks != "" {
+		return g.socks
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	systest.Must(g.t, err)
 	l = socket.Listener(l)
@@ -154,7 +157,13 @@ func (g *gateway) openSOCKS() net.Conn {
 		_ = l.Close()
 		served.Wait()
 	})
-	conn, err := net.Dial("tcp", l.Addr().String())
+	g.socks = l.Addr().String()
+	return g.socks
+}
+
+// openSOCKS is open for a SOCKS5 client.
+func (g *gateway) openSOCKS() net.Conn {
+	conn, err := net.Dial("tcp", g.socksAddress())
 	systest.Must(g.t, err)
 	systest.Must(g.t, conn.SetDeadline(time.Now().Add(patience)))
 	_, _ = io.WriteString(conn, "\x05\x01\x00"+socksShop)

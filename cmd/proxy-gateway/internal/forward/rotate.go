@@ -26,6 +26,11 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	if c.ipv6Only || c.q.Target.Addr.Is6() {
 		c.unable = routing.IPv4Only
 	}
+	if !first {
+		if lease := c.takeDetour(routing); lease != nil {
+			return lease, 0
+		}
+	}
 	var lease Lease
 	full, excludes := false, len(c.advice.Avoid)+len(c.banned)+len(c.unable) > 0
 	if c.accept == nil && (excludes || c.advice.Selective()) {
@@ -49,6 +54,33 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	return lease, noneHealthy
 }
 
+// takeDetour picks a retry's proxy if earlier requests have failed through several. The last
+// attempt uses one that is known to work, and the others those that have not failed.
+func (c *client) takeDetour(routing *worker.Routing) (lease Lease) {
+	detour, witness := c.s.outliers.Detour(routing, c.kind(), c.q.Target, c.page)
+	if detour == nil {
+		return nil
+	}
+	known := witness != "" && !slices.Contains(c.tried, witness)
+	known = known && c.accepts(witness) && c.s.outliers.Credible(&c.advice, witness, c.kind())
+	if known && c.count >= c.s.Limits.Retries {
+		lease, _ = c.s.Routes.PickProxy(routing, witness)
+	}
+	c.detour, c.picky = detour, c.advice.Selective()
+	if lease == nil && c.picky {
+		lease, _ = c.s.Routes.Pick(routing, &c.query, c.tried, c.accepts)
+	}
+	c.picky = false
+	if lease == nil && !(known && c.advice.Selective()) {
+		lease, _ = c.s.Routes.Pick(routing, &c.query, c.tried, c.accepts)
+	}
+	c.detour = nil
+	if lease == nil && !known {
+		c.s.outliers.Reopen(detour)
+	}
+	return lease
+}
+
 // nextAttempt classifies the next pick. The last attempt always prefers a proven proxy.
 func (c *client) nextAttempt() outlier.Attempt {
 	switch {
@@ -62,7 +94,13 @@ func (c *client) nextAttempt() outlier.Attempt {
 
 func (c *client) accepts(proxyID string) bool {
 	_, unable := slices.BinarySearch(c.unable, proxyID)
-	return !unable && (!c.picky || c.s.outliers.Prefers(&c.advice, proxyID)) && !c.advice.Avoid[proxyID] && !c.hasBanned(proxyID)
+	switch {
+	case unable, c.advice.Avoid[proxyID], c.hasBanned(proxyID):
+		return false
+	case c.picky && !c.s.outliers.Prefers(&c.advice, proxyID):
+		return false
+	}
+	return c.detour == nil || !c.s.outliers.Bypasses(c.detour, proxyID)
 }
 
 // patience is the least time that a proxy gets before another one takes over: 2 s by default.

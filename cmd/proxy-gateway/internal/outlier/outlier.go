@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/sdk/worker"
-	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
 // trialSpacing is the number of requests per failed trial, so that a long list of dead
@@ -37,13 +36,16 @@ type Detector struct {
 	config  Config
 	members func(*worker.Routing) []string
 
-	tracking atomic.Bool  // records or unconfirmed is not empty, or the last request had a failure
+	tracking atomic.Bool  // a table is not empty, or the last request had a failure
 	out      atomic.Int64 // ejections and bans in force
 	marks    sync.Map     // proxy ID → *standing
 
 	mu          sync.Mutex
 	records     map[key]*record
-	unconfirmed map[target.Target]*suspicion
+	unconfirmed map[place][]*suspect
+	suspects    int // in unconfirmed
+	detours     map[place]*Detour
+	detourSize  int                  // failed proxies in detours
 	rotations   map[string]*rotation // by routing
 	successes   uint64
 	pruned      time.Time
@@ -88,7 +90,8 @@ func New(c Config, members func(*worker.Routing) []string) *Detector {
 	}
 	return &Detector{
 		config: c, members: members,
-		records: map[key]*record{}, unconfirmed: map[target.Target]*suspicion{}, rotations: map[string]*rotation{},
+		records: map[key]*record{}, rotations: map[string]*rotation{},
+		unconfirmed: map[place][]*suspect{}, detours: map[place]*Detour{},
 	}
 }
 

@@ -10,11 +10,8 @@ import (
 	"github.com/dodona-project/dodona/sdk/worker/target"
 )
 
-const (
-	confirmWithin  = 30 * time.Second // for another proxy to reach the target of a failure
-	maxUnconfirmed = 4096             // targets
-	maxSuspects    = 8                // proxies per target
-)
+// remember is how long failures that are not confirmed are kept.
+const remember = 5 * time.Minute
 
 // Kind separates traffic that can fail independently: some proxies accept CONNECT and
 // drop plain requests.
@@ -54,6 +51,8 @@ type Result struct {
 	Trial    Trial
 	Advice   *Advice
 	Failures []Failure
+	Site     target.Target // as the client named it
+	Page     uint64        // a hash of the method and path; 0 for a tunnel
 
 	// Of the successful attempt, if any:
 	ProxyID string
@@ -61,18 +60,6 @@ type Result struct {
 	Target  target.Target
 	Latency time.Duration
 	Proof   bool // it carried data: not an error status or an unused tunnel
-}
-
-// suspicion holds the failures for one target that were not retried, such as POSTs.
-type suspicion struct {
-	at       time.Time
-	suspects map[string]suspect
-}
-
-type suspect struct {
-	last  Failure
-	kind  Kind
-	count int
 }
 
 // Record evaluates a finished request. It returns the failures to report, each with a
@@ -111,7 +98,7 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 			if t.debt > waryDebt/2 && !d.Proven(f.ProxyID, res.Kind) {
 				t.debt = min(t.debt+lossCost, 2*maxDebt) // the next request must not wait for a confirmation
 			}
-			d.suspect(f, res.Kind, now)
+			d.suspect(res, f, now)
 		}
 		failures = append(failures, f.Outcome)
 	}
@@ -128,9 +115,10 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	} else if len(res.Failures) > 1 {
 		t.reached = target.Target{}
 	}
+	d.steer(res, now)
 	restored = d.endTrial(res, now)
 	d.prune(now)
-	d.tracking.Store(len(d.records)+len(d.unconfirmed)+len(res.Failures) > 0)
+	d.tracking.Store(len(d.records)+len(d.unconfirmed)+len(d.detours)+len(res.Failures) > 0)
 	return failures, restored
 }
 
@@ -207,52 +195,6 @@ func (d *Detector) exclude(routing *worker.Routing, f *Failure, kind Kind, now t
 	d.setOut(r, true)
 }
 
-// suspect keeps a failure until another request shows whether its target works.
-func (d *Detector) suspect(f Failure, kind Kind, now time.Time) {
-	s := d.unconfirmed[f.Target]
-	if s == nil || now.Sub(s.at) > confirmWithin {
-		if len(d.unconfirmed) >= maxUnconfirmed {
-			return
-		}
-		s = &suspicion{suspects: map[string]suspect{}}
-		d.unconfirmed[f.Target] = s
-	}
-	s.at = now
-	if len(s.suspects) < maxSuspects {
-		s.suspects[f.ProxyID] = suspect{f, kind, s.suspects[f.ProxyID].count + 1}
-	}
-}
-
-// confirm counts the kept failures for a target that a proxy has just reached, and returns
-// those that exclude a proxy.
-func (d *Detector) confirm(res *Result, now time.Time) (excluded []worker.Outcome) {
-	s := d.unconfirmed[res.Target]
-	if s == nil {
-		return nil
-	}
-	delete(d.unconfirmed, res.Target)
-	if _, recovered := s.suspects[res.ProxyID]; recovered || now.Sub(s.at) > confirmWithin {
-		return nil
-	}
-	for _, one := range s.suspects {
-		if one.last.Routing != res.Routing.Name {
-			continue
-		}
-		if len(s.suspects) == maxSuspects { // an outage of the target or a bad list: avoid them, blame none
-			d.disprove(res, &one.last, one.kind, now)
-			continue
-		}
-		if len(s.suspects) > 1 {
-			one.count = 1 // possibly a single outage of the target
-		}
-		if d.strike(res, &one.last, one.kind, one.count, now); one.last.EjectedFor > 0 {
-			one.last.NoAttempt = true
-			excluded = append(excluded, one.last.Outcome)
-		}
-	}
-	return excluded
-}
-
 // endTrial restores a proxy that passed its trial, or reschedules an inconclusive one.
 func (d *Detector) endTrial(res *Result, now time.Time) (restored bool) {
 	r := d.records[res.Trial.key]
@@ -274,7 +216,15 @@ func (d *Detector) prune(now time.Time) {
 		return
 	}
 	d.pruned = now
-	maps.DeleteFunc(d.unconfirmed, func(_ target.Target, s *suspicion) bool { return now.Sub(s.at) > confirmWithin })
+	old := func(at time.Time) bool { return now.Sub(at) > remember }
+	for at := range d.unconfirmed {
+		d.dismiss(at, func(s *suspect) bool { return old(s.at) })
+	}
+	for at, detour := range d.detours {
+		if old(detour.updated) {
+			d.dropDetour(at)
+		}
+	}
 	maps.DeleteFunc(d.records, func(_ key, r *record) bool {
 		return !r.out && r.streak == [2]int{} && now.Sub(r.updated) > d.config.MaxDuration
 	})
