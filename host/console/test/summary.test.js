@@ -159,6 +159,19 @@ step("shows a viewer one card, and why it cannot act", async () => {
   }
 });
 
+step("continues the charts and the table after the promotion", async () => {
+  await open("services/web/rollouts");
+  const failures = async () => {
+    const row = await card("After the promotion").getByRole("row", { name: "All requests" }).innerText();
+    return Number(/failure\s+(\d+) of/.exec(row)?.[1]);
+  };
+  const earlier = await until(failures);
+  await until(async () => (await failures()) > earlier + 20);
+  await sees("POST /", card("After the promotion"));
+  assert.match(await card("Error rate").getByRole("img").getAttribute("aria-label"), /canary [1-9].* Promoted at /);
+  await inspect("after-promotion");
+});
+
 step("goes back from the rollout's page, although the counts have grown", async () => {
   await button("Sign out").click();
   await signIn("deployer", "--service web --service api", "kim");

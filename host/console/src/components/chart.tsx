@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { clock, day, none } from "../format";
+import { clock, day, none, num, sum } from "../format";
 import { useStore } from "../store";
 import { theme } from "../theme";
 import type { Color } from "../version-colors";
@@ -20,8 +20,10 @@ type Props = {
   colors: { stable: Color; canary: Color };
   format: (value: number) => string;
   limit?: number;
-  /** Summarize by the mean, because the last point of bursty traffic is often 0. */
-  average?: boolean;
+  /** Summarize by the mean with these weights, because the last point of bursty traffic is often 0. */
+  weights?: [stable: number[], canary: number[]];
+  /** The time of the promotion, in Unix seconds. */
+  promoted?: number;
 };
 
 const height = 170;
@@ -41,11 +43,35 @@ function isolated(plot: uPlot, series: number) {
   return values.flatMap((value, i) => (value !== null && (values[i - 1] ?? values[i + 1] ?? null) === null ? [i] : []));
 }
 
+/** Draws a labelled vertical line, if the chart includes that time. */
+function markPromotion(plot: uPlot, seconds: number, color: string) {
+  const { ctx, bbox } = plot;
+  const x = Math.round(plot.valToPos(seconds, "x", true));
+  if (!(x >= bbox.left - 1 && x <= bbox.left + bbox.width + 1)) return;
+  const scale = uPlot.pxRatio;
+  const onLeft = x > bbox.left + bbox.width / 2;
+  ctx.save();
+  ctx.strokeStyle = color;
+  ctx.fillStyle = color;
+  ctx.lineWidth = scale;
+  ctx.setLineDash([3 * scale, 3 * scale]);
+  ctx.beginPath();
+  ctx.moveTo(x, 0);
+  ctx.lineTo(x, bbox.top + bbox.height);
+  ctx.stroke();
+  ctx.font = `${11 * scale}px Inter, sans-serif`;
+  ctx.textAlign = onLeft ? "right" : "left";
+  ctx.textBaseline = "top";
+  ctx.fillText("Promoted", x + (onLeft ? -5 : 5) * scale, 0);
+  ctx.restore();
+}
+
 function options(
   dark: boolean,
   versions: Color[],
   format: Props["format"],
   onHover: (index?: number) => void,
+  promoted?: number,
 ): Omit<uPlot.Options, "width"> {
   const colors = dark ? palettes.dark : palettes.light;
   const axis = { stroke: colors.text, font: "11px Inter, sans-serif", ticks: { show: false } };
@@ -79,7 +105,10 @@ function options(
       ...versions.map((color) => line(dark ? color.dark : color.light)),
       { stroke: colors.limit, dash: [4, 4], points: { show: false } },
     ],
-    hooks: { setCursor: [(plot) => onHover(plot.cursor.idx ?? undefined)] },
+    hooks: {
+      setCursor: [(plot) => onHover(plot.cursor.idx ?? undefined)],
+      draw: [(plot) => promoted && markPromotion(plot, promoted, colors.text)],
+    },
   };
 }
 
@@ -91,6 +120,7 @@ function Plot({
   colors,
   format,
   limit,
+  promoted,
   onHover,
 }: Props & { onHover: (index?: number) => void }) {
   const element = useRef<HTMLDivElement>(null);
@@ -100,7 +130,7 @@ function Plot({
     const parent = element.current;
     if (!parent) return;
     const created = new uPlot(
-      { ...options(dark, [colors.stable, colors.canary], format, onHover), width: parent.clientWidth },
+      { ...options(dark, [colors.stable, colors.canary], format, onHover, promoted), width: parent.clientWidth },
       [[], [], [], []],
       parent,
     );
@@ -111,29 +141,34 @@ function Plot({
       observer.disconnect();
       created.destroy();
     };
-  }, [dark, colors.stable, colors.canary, format, onHover]);
+  }, [dark, colors.stable, colors.canary, format, onHover, promoted]);
   useEffect(
     () => plot?.setData([times, stable, canary, times.map(() => limit ?? null)]),
     [plot, times, stable, canary, limit],
   );
   const peak = (values: Values) => format(Math.max(...values.map(Number)));
+  const mark = promoted ? ` Promoted at ${clock(promoted * 1000)}.` : "";
   return (
     <div
       ref={element}
       class="plot"
       role="img"
-      aria-label={`${title} since ${clock(Number(times[0]) * 1000)}. Peak: stable ${peak(stable)}, canary ${peak(canary)}.`}
+      aria-label={`${title} since ${clock(Number(times[0]) * 1000)}. Peak: stable ${peak(stable)}, canary ${peak(canary)}.${mark}`}
     />
   );
 }
 
+function mean(values: Values, weights: number[]) {
+  const total = sum(weights.filter((_, i) => values[i] !== null));
+  return total ? sum(values.map((value, i) => num(value ?? 0) * num(weights[i]))) / total : undefined;
+}
+
 /** Plots canary beside stable. The legend shows the hovered values, or else the mean or the last measured. */
 export function Chart(props: Props) {
-  const { title, note, times, stable, canary, names, colors, format, limit, average } = props;
+  const { title, note, times, stable, canary, names, colors, format, limit, weights } = props;
   const [hover, setHover] = useState<number | undefined>(undefined);
-  const reading = (values: Values) => {
-    const measured = values.filter((v) => v !== null);
-    const summary = average && measured.length ? measured.reduce((a, b) => a + b) / measured.length : measured.at(-1);
+  const reading = (values: Values, weightsOfValues?: number[]) => {
+    const summary = weightsOfValues ? mean(values, weightsOfValues) : values.filter((v) => v !== null).at(-1);
     const value = hover === undefined ? summary : values[hover];
     return typeof value === "number" ? format(value) : none;
   };
@@ -144,17 +179,17 @@ export function Chart(props: Props) {
       </Card>
     );
   }
-  const summaryName = average ? "Average" : "Latest";
+  const summaryName = weights ? "Average" : "Latest";
   const caption = hover === undefined ? summaryName : clock(Number(times[hover]) * 1000);
   return (
     <Card title={title} actions={<span class="note">{caption}</span>}>
       <p class="note scope">{note}</p>
       <div class="legend">
         <span>
-          <Version name={names[0]} color={colors.stable} /> <b>{reading(stable)}</b>
+          <Version name={names[0]} color={colors.stable} /> <b>{reading(stable, weights?.[0])}</b>
         </span>
         <span>
-          <Version name={names[1]} color={colors.canary} /> <b>{reading(canary)}</b>
+          <Version name={names[1]} color={colors.canary} /> <b>{reading(canary, weights?.[1])}</b>
         </span>
         {limit !== undefined && (
           <span>

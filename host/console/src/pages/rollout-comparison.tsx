@@ -1,8 +1,15 @@
-import type { Cohort, ComparedTraffic, Comparison, RolloutStatus, SymptomCount } from "../api.gen";
+import type {
+  Cohort,
+  ComparedTraffic,
+  Comparison,
+  RolloutStatus,
+  SymptomCount,
+  TrafficAfterPromotion,
+} from "../api.gen";
 import { Badge, Card, Empty } from "../components/layout";
 import { isLive } from "../components/rollout-state";
 import { Table } from "../components/table";
-import { count, errorRate, latency, type Numeric, num, plural } from "../format";
+import { count, duration, errorRate, latency, type Numeric, num, plural } from "../format";
 
 type Row = ComparedTraffic & { name?: string; wholeService?: boolean };
 type Side = { row: Row; cohort?: Cohort };
@@ -62,6 +69,32 @@ export function SecondOpinions({ comparison }: { comparison: Comparison }) {
           ["Canary worked", (row) => count(row.normal)],
           ["Only stable worked", (row) => count(row.differed)],
           ["Neither worked", (row) => count(row.agreed)],
+        ]}
+      />
+    </Card>
+  );
+}
+
+/** What callers saw from the promotion until the old version stopped. */
+export function AfterPromotion({ traffic, status }: { traffic: TrafficAfterPromotion; status: RolloutStatus }) {
+  const rows: Row[] = [{ ...traffic.all, name: "All requests" }, ...(traffic.routes ?? [])];
+  const used = rows.filter((row) => num(row.stable?.requests) + num(row.canary?.requests) > 0);
+  if (used.length === 0 && !traffic.continues) return null;
+  const period = duration(num(traffic.until_unix_ms) - num(traffic.promoted_unix_ms));
+  const scope = traffic.continues
+    ? `${period} so far, and for as long as the old version is kept.`
+    : `The first ${period}.`;
+  const isFailure = (symptom?: string) => symptom === "failure";
+  return (
+    <Card title="After the promotion" note={traffic.routes ? `${scope} The routes show sampled requests.` : scope}>
+      <Table
+        rows={used}
+        id={(row) => row.name ?? row.route}
+        empty={<Empty title="No requests yet">No caller has reported a request since the promotion.</Empty>}
+        columns={[
+          ["Traffic", (row) => (row.name ? <strong>{row.name}</strong> : <code>{row.route}</code>)],
+          [`${traffic.stable_variant} (old)`, (row) => <Observed row={row} cohort={row.stable} isCause={isFailure} />],
+          [`${status.canary_variant} (new)`, (row) => <Observed row={row} cohort={row.canary} isCause={isFailure} />],
         ]}
       />
     </Card>

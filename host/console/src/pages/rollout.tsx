@@ -24,7 +24,7 @@ import { covers } from "../summary";
 import { RolloutActions } from "./rollout-actions";
 import { RolloutCause } from "./rollout-cause";
 import { RolloutCharts } from "./rollout-charts";
-import { RolloutComparison, SecondOpinions } from "./rollout-comparison";
+import { AfterPromotion, RolloutComparison, SecondOpinions } from "./rollout-comparison";
 import { SummaryCard } from "./summary-card";
 
 function stepProgress(
@@ -103,7 +103,8 @@ function ResultAge({ check, status }: { check: AnalysisResult; status: RolloutSt
 
 function Checks({ status }: { status: RolloutStatus }) {
   const checks = applicableChecks(status);
-  const when = failedAfterPromotion(status) && !status.after_promotion ? " before the promotion" : "";
+  const wasPromoted = status.state === "STATE_PROMOTED" || failedAfterPromotion(status);
+  const when = wasPromoted && !status.after_promotion ? " before the promotion" : "";
   const hasErrorRate = checks.some((check) => check.name === "built-in gate");
   const scope = hasErrorRate ? " The error rate covers one step, and counts only failures." : "";
   return (
@@ -197,6 +198,7 @@ function Explanation({ status, current, latest }: { status: RolloutStatus; curre
 function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStatus }) {
   // The time range spares the host from scanning the rest of the log. The margin covers clock skew.
   const margin = 60_000;
+  const after = detail.traffic_after_promotion;
   const events = usePagedQuery(
     "ListAuditEntries",
     {
@@ -215,9 +217,11 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
         latest={events.paging.index === 0 ? events.data?.entries?.[0] : undefined}
       />
       <Progress detail={detail} />
+      {after && <RolloutCharts detail={detail} />}
+      {after && <AfterPromotion traffic={after} status={status} />}
       {detail.comparison && <RolloutComparison comparison={detail.comparison} status={status} />}
       {detail.comparison && <SecondOpinions comparison={detail.comparison} />}
-      <RolloutCharts detail={detail} />
+      {!after && <RolloutCharts detail={detail} />}
       <Checks status={status} />
       <Card title="Events">
         <Loaded query={events}>
