@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { clock, day, none, num, sum } from "../format";
 import { useStore } from "../store";
@@ -112,17 +112,13 @@ function options(
   };
 }
 
-function Plot({
-  title,
-  times,
-  stable,
-  canary,
-  colors,
-  format,
-  limit,
-  promoted,
-  onHover,
-}: Props & { onHover: (index?: number) => void }) {
+type PlotProps = Pick<Props, "title" | "times" | "format" | "limit" | "promoted"> & {
+  lines: { name: string; color: Color; values: Values }[];
+  onHover: (index?: number) => void;
+};
+
+export function Plot({ title, times, lines, format, limit, promoted, onHover }: PlotProps) {
+  const colors = JSON.stringify(lines.map(({ color }) => color)); // compared by value
   const element = useRef<HTMLDivElement>(null);
   const [plot, setPlot] = useState<uPlot | null>(null);
   const dark = useStore(theme) === "dark";
@@ -130,8 +126,8 @@ function Plot({
     const parent = element.current;
     if (!parent) return;
     const created = new uPlot(
-      { ...options(dark, [colors.stable, colors.canary], format, onHover, promoted), width: parent.clientWidth },
-      [[], [], [], []],
+      { ...options(dark, JSON.parse(colors), format, onHover, promoted), width: parent.clientWidth },
+      [[], [], ...JSON.parse(colors).map(() => [])],
       parent,
     );
     const observer = new ResizeObserver(() => created.setSize({ width: parent.clientWidth, height }));
@@ -141,19 +137,19 @@ function Plot({
       observer.disconnect();
       created.destroy();
     };
-  }, [dark, colors.stable, colors.canary, format, onHover, promoted]);
-  useEffect(
-    () => plot?.setData([times, stable, canary, times.map(() => limit ?? null)]),
-    [plot, times, stable, canary, limit],
-  );
-  const peak = (values: Values) => format(Math.max(...values.map(Number)));
+  }, [dark, colors, format, onHover, promoted]);
+  useEffect(() => {
+    const data: uPlot.AlignedData = [times, ...lines.map(({ values }) => values), times.map(() => limit ?? null)];
+    if (plot?.series.length === data.length) plot.setData(data); // otherwise it is being replaced
+  }, [plot, times, lines, limit]);
+  const peaks = lines.map(({ name, values }) => `${name} ${format(Math.max(...values.map(Number)))}`);
   const mark = promoted ? ` Promoted at ${clock(promoted * 1000)}.` : "";
   return (
     <div
       ref={element}
       class="plot"
       role="img"
-      aria-label={`${title} since ${clock(Number(times[0]) * 1000)}. Peak: stable ${peak(stable)}, canary ${peak(canary)}.${mark}`}
+      aria-label={`${title} since ${clock(Number(times[0]) * 1000)}. Peak: ${peaks.join(", ")}.${mark}`}
     />
   );
 }
@@ -167,6 +163,13 @@ function mean(values: Values, weights: number[]) {
 export function Chart(props: Props) {
   const { title, note, times, stable, canary, names, colors, format, limit, weights } = props;
   const [hover, setHover] = useState<number | undefined>(undefined);
+  const lines = useMemo(
+    () => [
+      { name: "stable", color: colors.stable, values: stable },
+      { name: "canary", color: colors.canary, values: canary },
+    ],
+    [colors, stable, canary],
+  );
   const reading = (values: Values, weightsOfValues?: number[]) => {
     const summary = weightsOfValues ? mean(values, weightsOfValues) : values.filter((v) => v !== null).at(-1);
     const value = hover === undefined ? summary : values[hover];
@@ -198,7 +201,7 @@ export function Chart(props: Props) {
           </span>
         )}
       </div>
-      <Plot {...props} onHover={setHover} />
+      <Plot {...props} lines={lines} onHover={setHover} />
     </Card>
   );
 }
