@@ -22,7 +22,7 @@ groups:
         annotations:
           summary: The store is low on space or full. Add disk space or raise Redis maxmemory.
       - alert: DodonaAlarm
-        expr: max by (job, source) (dona_alarms{source!~"rollout|outage"}) > 0
+        expr: max by (job, source) (dona_alarms{source!~"rollout|outage|gateway|checker"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -102,3 +102,48 @@ groups:
         labels: {severity: info}
         annotations:
           summary: Some rollouts have no metrics or alerts. Raise metrics.max_services.
+  # Each host counts the traffic that it receives, so the counters are combined with sum.
+  - name: dodona-pools
+    rules:
+      - alert: DodonaPoolMemberMissing
+        expr: max by (job, kind) (dona_pool_members{state="missing"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A {{ $labels.kind }} has disappeared without shutting down.
+          description: Find it with dona pool members. Restart it, or run dona pool forget.
+      - alert: DodonaPoolNoGateway
+        expr: >-
+          max by (job) (dona_pool_members{kind="gateway", state="missing"}) > 0
+          and max by (job) (dona_pool_members{kind="gateway", state="running"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The last gateway has disappeared without shutting down.
+      - alert: DodonaPoolRequestsFailing
+        expr: >-
+          sum by (job) (rate(dona_pool_requests_total{result="failed"}[5m])) / sum by (job) (rate(dona_pool_requests_total[5m])) > 0.1
+          and sum by (job) (rate(dona_pool_requests_total[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Over 10% of the requests to the gateways fail. Run dona pool traffic.
+      - alert: DodonaPoolUpstreamFailing
+        expr: >-
+          sum by (job, upstream) (rate(dona_pool_attempts_total{result="failed"}[5m])) / sum by (job, upstream) (rate(dona_pool_attempts_total[5m])) > 0.25
+          and sum by (job, upstream) (rate(dona_pool_attempts_total[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Over 25% of the attempts through upstream {{ $labels.upstream }} fail. Run dona pool traffic.
+      - alert: DodonaPoolProxiesBanned
+        expr: max by (job, upstream) (dona_pool_banned_proxies) > 0.5 * max by (job, upstream) (dona_pool_proxies{state="available"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Over half of the available proxies of upstream {{ $labels.upstream }} are banned at a site. Run dona pool traffic.
+      - alert: DodonaPoolOutcomesDropped
+        expr: sum by (job) (increase(dona_pool_outcomes_dropped_total[15m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: The pool's traffic totals are incomplete, because outcomes were dropped.

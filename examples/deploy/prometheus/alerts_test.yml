@@ -95,3 +95,51 @@ tests:
         exp_samples:
           - {labels: '{domain="missing"}', value: 1}
           - {labels: '{domain="tomorrow"}', value: 1}
+  - name: pool alerts fire once for two hosts, and then resolve
+    interval: 1m
+    input_series: # healthy for 10 minutes, failing for 30, healthy again
+      - {series: 'up{job="dodona"}', values: 1x90}
+      - {series: 'dona_alarms{instance="a", source="gateway"}', values: 0x9 1x29 0x50}
+      - {series: 'dona_alarms{instance="a", source="checker"}', values: 0x9 1x29 0x50}
+      - {series: 'dona_pool_members{instance="a", kind="checker", state="missing"}', values: 0x9 1x29 0x50}
+      - {series: 'dona_pool_members{instance="a", kind="gateway", state="missing"}', values: 0x9 1x29 0x50}
+      - {series: 'dona_pool_members{instance="b", kind="gateway", state="missing"}', values: 0x9 1x29 0x50}
+      - {series: 'dona_pool_members{instance="a", kind="gateway", state="running"}', values: 2x9 1x14 0x14 2x50}
+      - {series: 'dona_pool_requests_total{instance="a", upstream="acme", result="served"}', values: 0+600x90}
+      - {series: 'dona_pool_requests_total{instance="b", upstream="(none)", result="failed"}', values: 0x9 0+200x29 5800x50}
+      - {series: 'dona_pool_attempts_total{instance="a", upstream="acme", result="ok"}', values: 0+600x90}
+      - {series: 'dona_pool_attempts_total{instance="b", upstream="acme", result="failed"}', values: 0x9 0+400x29 11600x50}
+      - {series: 'dona_pool_banned_proxies{instance="a", upstream="acme"}', values: 0x9 7x29 0x50}
+      - {series: 'dona_pool_banned_proxies{instance="b", upstream="acme"}', values: 0x9 7x29 0x50}
+      - {series: 'dona_pool_proxies{instance="a", upstream="acme", state="available"}', values: 8x90}
+      - {series: 'dona_pool_outcomes_dropped_total{instance="a"}', values: 0x9 0+5x29 145x50}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 9m, exp_samples: []}
+      - {expr: 'ALERTS{severity="critical"}', eval_time: 20m, exp_samples: []}
+      - expr: count without (alertstate, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="DodonaPoolMemberMissing", kind="gateway"}', value: 1}
+          - {labels: '{alertname="DodonaPoolMemberMissing", kind="checker"}', value: 1}
+          - {labels: '{alertname="DodonaPoolNoGateway"}', value: 1}
+          - {labels: '{alertname="DodonaPoolRequestsFailing"}', value: 1}
+          - {labels: '{alertname="DodonaPoolUpstreamFailing", upstream="acme"}', value: 1}
+          - {labels: '{alertname="DodonaPoolProxiesBanned", upstream="acme"}', value: 1}
+          - {labels: '{alertname="DodonaPoolOutcomesDropped"}', value: 1}
+      - {expr: ALERTS, eval_time: 80m, exp_samples: []}
+  - name: a stopped, quiet or slightly banned pool raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="dodona"}', values: 1x60}
+      - {series: 'dona_pool_members{kind="gateway", state="running"}', values: 0x60}
+      - {series: 'dona_pool_members{kind="gateway", state="missing"}', values: 0x60}
+      - {series: 'dona_pool_members{kind="checker", state="silent"}', values: 1x60}
+      - {series: 'dona_pool_requests_total{upstream="acme", result="failed"}', values: 0+1x60}
+      - {series: 'dona_pool_attempts_total{upstream="acme", result="failed"}', values: 0+3x60}
+      - {series: 'dona_pool_banned_proxies{instance="a", upstream="acme"}', values: 3x60}
+      - {series: 'dona_pool_banned_proxies{instance="b", upstream="acme"}', values: 3x60}
+      - {series: 'dona_pool_proxies{instance="a", upstream="acme", state="available"}', values: 8x60}
+      - {series: 'dona_pool_banned_proxies{upstream="empty"}', values: 0x60}
+      - {series: 'dona_pool_proxies{upstream="empty", state="available"}', values: 0x60}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 50m, exp_samples: []}

@@ -5,6 +5,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/url"
 	"os"
 	"regexp"
@@ -14,10 +15,12 @@ import (
 	"time"
 
 	"github.com/dodona-project/dodona/internal/systest"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
+	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
 
-// TestDashboardAndAlerts has Prometheus scrape a host whose canary fails.
+// TestDashboardAndAlerts has Prometheus scrape a host whose canary fails, and which has a proxy pool.
 func TestDashboardAndAlerts(t *testing.T) {
 	s := newSandbox(t, "curl", "prometheus", "promtool")
 	s.must(os.Symlink(s.checkout("examples/deploy"), s.Path("deploy")))
@@ -29,6 +32,7 @@ func TestDashboardAndAlerts(t *testing.T) {
 	proxyMetrics := s.Address()
 	s.start("proxy", "dona proxy --identity id-web --service web --tls-cert id-web/cert.pem --tls-key id-web/key.pem --listen %s --metrics-listen %s", s.Address(), proxyMetrics)
 	s.settle("dona flag set empty dark --type bool")
+	usePool := s.startPool()
 	s.Write("prometheus.yml", fmt.Sprintf(`global: {scrape_interval: 3s, evaluation_interval: 1s}
 rule_files: [deploy/prometheus/alerts.yml]
 scrape_configs:
@@ -58,12 +62,37 @@ scrape_configs:
 				{Service: "web", Variant: "v1", UnixMs: now, Count: 30, LatencyUs: 20_000, Success: true},
 				{Service: "web", Variant: "v2", UnixMs: now, Count: 10, LatencyUs: 90_000},
 			}, RoutingProblems: []*donav1.RoutingProblems{{Service: "empty", Unroutable: 5}}})
+			usePool()
 			return returnsData(address, query)
 		})
 	}
 	m.await(&m.accepted, `"summary":"web: v2 was rolled back to v1 at 25% (step 1 of 2)"`)
 	m.await(&m.accepted, `"summary":"empty: outage alarm raised"`)
 	systest.Until(s, "errors in the chart", func() bool { return strings.Contains(s.post("Insights/GetRollout", `{"service":"web"}`), `"errors":`) })
+}
+
+// startPool starts a gateway with one proxy, and returns a function that sends a request through it.
+func (s *sandbox) startPool() (request func()) {
+	site := systest.Serve(s, func(http.ResponseWriter, *http.Request) {})
+	proxy := proxytest.Start(s, proxytest.Options{
+		Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Hosts: map[string]string{"shop.test:80": site, "dodona-check.invalid:443": site},
+	}).Proxy()
+	s.Write("pool.yaml", fmt.Sprintf(`cluster: {id: default}
+upstreams:
+  - {name: acme, protocol: http, allowAddresses: [loopback], check: {probeConfig: {allow: [loopback]}}, source: {type: static, proxies: ["%s:%d"]}}
+routings: [{name: all, upstreams: [{name: acme}]}]
+`, proxy.Host, proxy.Port))
+	s.settle("dona pool config publish pool.yaml")
+	s.settle("dona svid token create --path prod/worker/gw >gw.token && dona svid issue --token-file gw.token --out gw")
+	s.Write("gateway.yaml", "controlPlane: {gatewayTLS: {cert: gw/cert.pem, key: gw/key.pem, ca: gw/bundle.pem}}\ngateway: {upstreams: {allow: [loopback]}}\n")
+	listen := s.Address()
+	s.start("gateway", `proxy-gateway -config gateway.yaml -control-plane "$DONA_HOST" -listen %s`, listen)
+	client := &http.Client{Timeout: systest.Patience, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: listen})}}
+	return func() {
+		if resp, err := client.Get("http://shop.test/"); err == nil { // the gateway may still be starting
+			_ = resp.Body.Close()
+		}
+	}
 }
 
 // dashboardQueries returns the PromQL of every panel and variable, with variables filled in.

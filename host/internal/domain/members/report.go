@@ -46,8 +46,7 @@ func (m *Monitor) logChanges(before, after *census) {
 	}
 }
 
-var membersDesc = prometheus.NewDesc("dona_pool_members",
-	"Gateways and external checkers, by kind and state. Absent if there are none.", []string{"kind", "state"}, nil)
+var membersDesc = prometheus.NewDesc("dona_pool_members", "Gateways and external checkers, by kind and state.", []string{"kind", "state"}, nil)
 
 // Describe implements prometheus.Collector.
 func (m *Monitor) Describe(ch chan<- *prometheus.Desc) { ch <- membersDesc }
@@ -56,12 +55,11 @@ func (m *Monitor) Describe(ch chan<- *prometheus.Desc) { ch <- membersDesc }
 func (m *Monitor) Collect(ch chan<- prometheus.Metric) {
 	c := m.latest.Load()
 	counts := map[string]map[controlplanev1.Member_State]float64{}
+	for _, kind := range kindNames {
+		counts[kind] = map[controlplanev1.Member_State]float64{running: 0, stopped: 0, silent: 0, missing: 0}
+	}
 	for _, one := range c.members {
-		kind := kindNames[one.Kind]
-		if counts[kind] == nil {
-			counts[kind] = map[controlplanev1.Member_State]float64{running: 0, stopped: 0, silent: 0, missing: 0}
-		}
-		counts[kind][one.state(c.now)]++
+		counts[kindNames[one.Kind]][one.state(c.now)]++
 	}
 	for kind, byState := range counts {
 		for state, n := range byState {
