@@ -29,6 +29,10 @@ func healthyGroups() []releaseGroup {
 		{"With failures that a retry repairs", func(p releasePlan) bool { return p.healthy() && p.rejectsFirstAttempts() }},
 		{"With a stale tab", func(p releasePlan) bool { return p.healthy() && p.has(staleTab) }},
 		{"With clients that have no unit", func(p releasePlan) bool { return p.healthy() && p.withoutUnits }},
+		{"With a path for each user", func(p releasePlan) bool { return p.healthy() && p.ownPaths }},
+		{"With one stall or burst", func(p releasePlan) bool { return p.crowd.rate > 0 }},
+		{"Likewise, at 1,000 requests a second", func(p releasePlan) bool { return p.crowd.rate == 1000 }},
+		{"Likewise, with background errors", func(p releasePlan) bool { return p.crowd.background > 0 }},
 	}
 	for _, f := range fixes {
 		groups = append(groups, releaseGroup{"With " + string(f), func(p releasePlan) bool { return p.fix == f }})
@@ -46,7 +50,10 @@ func faultyGroups() (groups []releaseGroup) {
 	add("Likewise, without slowness", func(p releasePlan) bool {
 		return p.users >= 4 && p.fault.breaksUsualRoute() && p.fault.symptom != "slow"
 	})
-	add("4 or more users, it fails half the time", func(p releasePlan) bool { return p.users >= 4 && p.fault.share < 1 })
+	add("4 or more users, it fails half the time", func(p releasePlan) bool { return p.users >= 4 && p.fault.share == 0.5 })
+	add("Saves fail, and each user has their own path", func(p releasePlan) bool { return p.ownPaths })
+	add("Thin errors on all routes", func(p releasePlan) bool { return p.fault.isThin() })
+	add("Crashes", func(p releasePlan) bool { return p.fault.symptom == crashes })
 	add("Only two users meet it", func(p releasePlan) bool { return p.fault.users == 2 })
 	add("A rare route of one-time visitors", func(p releasePlan) bool { return p.fault.action == loadIcon })
 	add("Lost sessions", func(p releasePlan) bool { return p.fault.symptom == lostSessions })
@@ -146,6 +153,7 @@ func TestGeneratedReleases(t *testing.T) {
 		fmt.Printf("| %s | %d | %d | %d | %d | %d | %d | %d | %s |\n", group.name, n.releases, n.rolledBack, n.returned, n.otherCause, n.stuck, n.warned, n.quiet, medianAndP95(n.failed))
 	}
 	printNotifications(results)
+	printBaseline(results)
 }
 
 // printNotifications counts the releases by what their receivers got, apart from the promotion.

@@ -20,6 +20,7 @@ const (
 	firstCaller  = 1000
 	firstBot     = 2000
 	firstVisitor = 3000
+	firstOfCrowd = 100_000
 )
 
 // A siteClient is one goroutine that sends requests to a generatedSite. Its methods do nothing
@@ -77,6 +78,12 @@ func (g *generatedSite) runClients(ctx context.Context) {
 	if p.fix != "" {
 		start(firstBot, siteClient.meetFix)
 	}
+	if p.crowd.rate > 0 {
+		start(firstOfCrowd, siteClient.sendCrowd)
+	}
+	if p.fault.symptom == crashes {
+		start(0, siteClient.supervise)
+	}
 }
 
 func (c siteClient) sleep(d time.Duration) bool { return backoff.Sleep(c.ctx, d) == nil }
@@ -125,6 +132,27 @@ func (c siteClient) visitOnce() {
 		}
 		c.repeat(c.random.IntN(3), 2*time.Second, viewArticle)
 	}
+}
+
+// sendCrowd sends the requests of visitors who each return about every ten seconds.
+func (c siteClient) sendCrowd() {
+	const margin = 30 * time.Second // before the release, and after the promotion
+	var inFlight sync.WaitGroup
+	defer inFlight.Wait()
+	rate := c.plan.crowd.rate
+	c.sleep(time.Until(c.released) - margin)
+	for c.sincePromotion() < margin && c.rest(time.Second/time.Duration(rate)) {
+		visitor := siteClient{c.generatedSite, c.ctx, firstOfCrowd + c.random.IntN(10*rate), rand.New(rand.NewPCG(c.random.Uint64(), 0))}
+		inFlight.Go(func() { visitor.do(viewNews) })
+	}
+}
+
+// pathOf gives a request its ID, or its user's own path.
+func (c siteClient) pathOf(a action) string {
+	if c.plan.ownPaths && a.path == viewNote.path {
+		return fmt.Sprintf("/%c%c%c/notes", 'a'+c.number%26, 'a'+c.number/26%26, 'm')
+	}
+	return strings.Replace(a.path, "ID", fmt.Sprint(c.random.IntN(5000)), 1)
 }
 
 // pollWithExpiredToken is a forgotten tab. Both versions refuse it, on a route that works for the others.
@@ -209,7 +237,7 @@ func (c siteClient) send(a action, message uint64) bool {
 	}
 	x := &exchange{action: a, message: message, dice: c.random.Float64(), editHeader: func(h http.Header) { c.identify(a, h) }}
 	x.request = request{
-		client: c.number, method: a.method, path: strings.Replace(a.path, "ID", fmt.Sprint(c.random.IntN(5000)), 1),
+		client: c.number, method: a.method, path: c.pathOf(a),
 		status: cmp.Or(a.status, http.StatusOK), bytes: len(body),
 		latency: time.Duration(float64(40*time.Millisecond) * math.Exp(0.5*c.random.NormFloat64())),
 	}

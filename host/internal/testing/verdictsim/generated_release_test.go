@@ -32,6 +32,13 @@ type releaseResult struct {
 	oldPages      int            // reads that the old version served after the promotion
 	notified      notifications
 	mostWords     int // of any summary
+
+	// These are times since the release began, and 0 if it never happened.
+	baselineStop  time.Duration // see applyBaseline
+	rollbackAfter time.Duration
+	warnedSince   time.Duration // the summary has been a warning or worse from then on
+	// promotedFailing means that the fault gave several users server errors in the minute before the promotion.
+	promotedFailing bool
 }
 
 // notifiedOfTrouble leaves out the promotion.
@@ -42,8 +49,9 @@ func (r releaseResult) notifiedOfTrouble() notifications {
 func (r releaseResult) stuck() bool { return !r.rolledBack && r.promotedAfter == 0 }
 
 func (r releaseResult) String() string {
-	return fmt.Sprintf("rolled_back=%t returned=%t other_cause=%t promoted_after=%s failed=%d old_pages=%d warning=%q reason=%q words=%d notified=%q",
-		r.rolledBack, r.returned, r.otherCause, r.promotedAfter, r.failed, r.oldPages, r.warning, r.reason, r.mostWords, r.notified)
+	return fmt.Sprintf("rolled_back=%t returned=%t other_cause=%t promoted_after=%s failed=%d old_pages=%d baseline=%s rollback=%s warned_since=%s promoted_failing=%t warning=%q reason=%q words=%d notified=%q",
+		r.rolledBack, r.returned, r.otherCause, r.promotedAfter, r.failed, r.oldPages, r.baselineStop, r.rollbackAfter, r.warnedSince, r.promotedFailing,
+		r.warning, r.reason, r.mostWords, r.notified)
 }
 
 // asNewSite applies the rollout settings that dona setup gives a new site.
@@ -75,12 +83,16 @@ func (p releasePlan) run(t *testing.T) releaseResult {
 		for second := range (p.absence + p.observation) / time.Second {
 			time.Sleep(time.Second)
 			if second%10 == 0 {
-				site.result.mostWords = max(site.result.mostWords, summary.Words(s.summary()))
+				site.noteSummary(s.summary())
+			}
+			if (second+1)%60 == 0 {
+				site.applyBaseline()
 			}
 			if site.observe() || second%30 == 0 && s.standbyStops() {
 				break
 			}
 		}
+		site.applyBaseline()
 		detail := s.detail()
 		site.result.reason, site.result.canary = detail.Status.Reason, detail.Comparison.GetAll().GetCanary()
 		site.result.otherCause = site.result.rolledBack && !p.healthy() && !site.mayDescribeFault(detail.Status.Reason)
@@ -91,6 +103,19 @@ func (p releasePlan) run(t *testing.T) releaseResult {
 		site.awaitLastNotification()
 	})
 	return site.final
+}
+
+func (g *generatedSite) noteSummary(s *donav1.ReleaseSummary) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	r := &g.result
+	r.mostWords = max(r.mostWords, summary.Words(s))
+	switch {
+	case s.GetLevel() < donav1.ReleaseSummary_LEVEL_WARNING:
+		r.warnedSince = 0
+	case r.warnedSince == 0:
+		r.warnedSince = time.Since(g.released)
+	}
 }
 
 // awaitReturn follows a rollback to a version that no longer suits the data.
@@ -133,9 +158,12 @@ func (g *generatedSite) observe() bool {
 	}
 	if g.promoted.IsZero() && s.count(rollout.Promote) > 0 {
 		g.promoted = time.Now()
-		r.promotedAfter = time.Since(g.released)
+		r.promotedAfter, r.promotedFailing = time.Since(g.released), g.failingUsers() > 1
 	}
 	r.rolledBack = s.count(rollout.Rollback) > 0
+	if r.rolledBack {
+		r.rollbackAfter = time.Since(g.released)
+	}
 	return r.rolledBack
 }
 
@@ -152,7 +180,8 @@ func (g *generatedSite) mayDescribeFault(message string) bool {
 	hash := classify.Hash(classify.Route(broken.method, path))
 	named := routePattern.FindAllString(message, -1)
 	namesIt := slices.ContainsFunc(named, func(route string) bool { return classify.RouteHash(route) == hash })
-	return namesIt || len(named) == 0 || broken == everyAction
+	anyRoute := broken == everyAction || g.plan.ownPaths || g.plan.fault.symptom == crashes
+	return namesIt || len(named) == 0 || anyRoute
 }
 
 func TestOnlyMessagesAboutTheFaultCount(t *testing.T) {

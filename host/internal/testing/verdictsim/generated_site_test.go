@@ -23,6 +23,7 @@ type action struct {
 
 var (
 	viewHome    = action{method: "GET", path: "/"}
+	viewNews    = action{method: "GET", path: "/news/ID"}
 	viewArticle = action{method: "GET", path: "/articles/ID"}
 	loadIcon    = action{name: "icon", method: "GET", path: "/touch.ico"}
 	logIn       = action{method: "POST", path: "/login"}
@@ -85,11 +86,14 @@ type generatedSite struct {
 	rejections int // how often a provider that rejects first attempts does so
 
 	faultOccurred atomic.Bool
+	restarting    atomic.Bool   // the new version's process
+	crashed       chan struct{} // see supervise
 
 	mu        sync.Mutex
 	attempts  map[uint64]int // by exchange.message
 	loggedOut map[int]bool   // by client
 	promoted  time.Time
+	served    []servedRequest // by the new version, in the last minute
 	result    releaseResult
 	final     releaseResult // a copy of result from the end of the observation
 }
@@ -101,6 +105,7 @@ func newGeneratedSite(p releasePlan, s *simulation, released time.Time) *generat
 		invalidFormStatus: choose(random, 200, 400, 422),
 		limitStatus:       choose(random, 429, 503),
 		rejections:        choose(random, 1, 1, 2),
+		crashed:           make(chan struct{}, 1),
 		attempts:          map[uint64]int{},
 		loggedOut:         map[int]bool{},
 		limits:            map[bool]*rate.Limiter{false: rate.NewLimiter(2, 1), true: rate.NewLimiter(2, 1)},
@@ -130,7 +135,58 @@ func (g *generatedSite) sincePromotion() time.Duration {
 }
 
 func (g *generatedSite) respond(x *exchange) {
+	g.respondUnstalled(x)
+	if x.canary {
+		g.stall(x)
+		g.noteServed(x)
+	}
+}
+
+func (g *generatedSite) stall(x *exchange) {
+	c := g.plan.crowd
+	left := time.Until(g.released.Add(c.begin + c.duration))
+	if left <= 0 || left > c.duration {
+		return
+	}
+	if c.holds {
+		x.latency += left
+	}
+	x.failIf(1-x.dice < c.fails)
+}
+
+// restartTime is how long the new version is down after a crash.
+const restartTime = 3 * time.Second
+
+// supervise reports each crash of the new version, and restarts it.
+func (c siteClient) supervise() {
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-c.crashed:
+		}
+		c.sim.setHealthy(canary, false)
+		c.sleep(restartTime)
+		c.restarting.Store(false)
+		c.sim.setHealthy(canary, true)
+	}
+}
+
+func (g *generatedSite) crash(x *exchange) {
+	x.status, x.faulty = http.StatusBadGateway, true
+	g.faultOccurred.Store(true)
+	if !g.restarting.Swap(true) {
+		g.crashed <- struct{}{}
+	}
+}
+
+func (g *generatedSite) respondUnstalled(x *exchange) {
+	crashing := x.canary && g.plan.fault.symptom == crashes
 	switch a := x.action; {
+	case crashing && (g.restarting.Load() || g.isBroken(x)):
+		g.crash(x)
+	case a == viewNews && x.dice < g.plan.crowd.background:
+		x.status = http.StatusInternalServerError
 	case a.limited && !g.limits[x.canary].Allow():
 		x.status = g.limitStatus
 	case g.isDown(a), g.providerRejects(x):

@@ -20,6 +20,8 @@ type releasePlan struct {
 	proxies  int
 	// withoutUnits turns sticky sessions off, so that only their addresses tell the clients apart.
 	withoutUnits bool
+	ownPaths     bool  // each user's notes have a path of their own
+	crowd        crowd // zero = none
 
 	history     time.Duration // how long the site has traffic before the release
 	absence     time.Duration // how long its clients then stay away
@@ -28,6 +30,17 @@ type releasePlan struct {
 	mishaps map[mishap]time.Duration // when each occurs, after the absence
 	fix     fix                      // empty = none
 	fault   fault                    // zero = none
+}
+
+// A crowd of visitors is there until shortly after the promotion. The new version stalls once, which
+// does not make it faulty.
+type crowd struct {
+	rate       int           // requests per second
+	background float64       // the share of them that fails on both versions
+	begin      time.Duration // of the stall, after the release
+	duration   time.Duration
+	holds      bool    // its requests wait until it ends
+	fails      float64 // the share of them that fails
 }
 
 // A mishap would happen with either version.
@@ -80,6 +93,9 @@ type fault struct {
 // lostSessions stands in for a symptom. The new version rejects and ends every session that it gets.
 const lostSessions = "lost sessions"
 
+// crashes stands in for a symptom too. The request ends the new version's process, which then restarts.
+const crashes = "crashes"
+
 var everyAction = action{name: "everything"}
 
 func choose[T any](random *rand.Rand, values ...T) T { return values[random.IntN(len(values))] }
@@ -122,8 +138,44 @@ func generateRelease(seed uint64) releasePlan {
 	if p.fix == ownerCheck && p.users == 1 { // there is no other owner
 		p.fix = strictForm
 	}
+	addPlainCase(rand.New(rand.NewPCG(seed, 5)), &p)
 	return p
 }
+
+// addPlainCase gives some releases a case that a limit on the error rate may get right.
+func addPlainCase(random *rand.Rand, p *releasePlan) {
+	switch kind := random.IntN(10); {
+	case p.healthy() && kind == 0:
+		p.crowd, p.absence = generateCrowd(random), 0
+	case p.healthy():
+		p.ownPaths = kind == 1
+	case kind == 0:
+		p.ownPaths, p.absence = true, 0
+		p.fault = fault{symptom: "failure", action: saveNote, share: 1}
+	case kind <= 2:
+		p.fault = fault{symptom: "failure", action: everyAction, share: choose(random, 0.07, 0.1, 0.15), delay: p.fault.delay}
+	case kind == 3:
+		p.fault = fault{symptom: crashes, action: archiveNote, share: 1, delay: p.fault.delay}
+	}
+}
+
+func generateCrowd(random *rand.Rand) crowd {
+	c := crowd{
+		rate:       choose(random, 20, 20, 20, 100, 100, 100, 100, 1000),
+		background: choose(random, 0, 0.01),
+		begin:      between(random, 10*time.Second, 130*time.Second),
+		duration:   choose(random, time.Second, 2*time.Second, 3*time.Second),
+		holds:      random.IntN(3) > 0,
+		fails:      choose(random, 0.3, 1),
+	}
+	if c.holds && random.IntN(2) == 0 {
+		c.fails = 0
+	}
+	return c
+}
+
+// isThin reports whether all routes fail now and then.
+func (f fault) isThin() bool { return f.share > 0 && f.share < 0.5 }
 
 func generateFault(random *rand.Rand, p releasePlan) fault {
 	f := fault{symptom: choose(random, slices.Sorted(maps.Keys(symptoms))...), share: choose(random, 1, 1, 0.5)}
@@ -165,7 +217,7 @@ func generateFault(random *rand.Rand, p releasePlan) fault {
 
 // breaksUsualRoute reports whether a route that the users often use always fails for all of them.
 func (f fault) breaksUsualRoute() bool {
-	special := f.migrates || f.symptom == lostSessions
+	special := f.migrates || f.symptom == lostSessions || f.symptom == crashes
 	rare := f.users > 0 || f.action == loadIcon
 	return f.share == 1 && !special && !rare
 }
@@ -185,7 +237,7 @@ func (p releasePlan) rejectsFirstAttempts() bool {
 }
 
 func (p releasePlan) String() string {
-	return fmt.Sprintf("users=%d pause=%s visitors=%t callers=%d proxies=%d without_units=%t absence=%s mishaps=%v fix=%q fault=%q on %q share=%g delay=%s affected=%d migrates=%t",
-		p.users, p.pause, p.visitors, p.callers, p.proxies, p.withoutUnits, p.absence, p.mishaps, p.fix,
+	return fmt.Sprintf("users=%d pause=%s visitors=%t callers=%d proxies=%d without_units=%t own_paths=%t crowd=%+v absence=%s mishaps=%v fix=%q fault=%q on %q share=%g delay=%s affected=%d migrates=%t",
+		p.users, p.pause, p.visitors, p.callers, p.proxies, p.withoutUnits, p.ownPaths, p.crowd, p.absence, p.mishaps, p.fix,
 		p.fault.symptom, p.fault.action.name, p.fault.share, p.fault.delay, p.fault.users, p.fault.migrates)
 }
