@@ -203,6 +203,10 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom
 	default:
 		return finding{}
 	}
+	f.concern = min(f.concern, concernBeyondBurst(affected, periods, s, margin))
+	if f.concern == NoConcern {
+		return finding{}
+	}
 	return f
 }
 

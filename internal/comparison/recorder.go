@@ -26,10 +26,13 @@ const (
 	coldTime     = time.Minute
 	coldRequests = 5
 
-	// The recent traffic starts again when it spans recentTime and has recentRequests.
-	recentTime     = time.Minute
-	recentRequests = 200
-	minRecentTime  = 10 * time.Second
+	// The recent traffic starts again when it spans recentTime and has recentRequests. On a busy service,
+	// it does so sooner, because its first clients would hide a fault that begins later.
+	recentTime         = time.Minute
+	recentRequests     = 200
+	busyRecentTime     = 15 * time.Second
+	busyRecentRequests = 3000
+	minRecentTime      = BurstSeconds * time.Second
 )
 
 // Call is one reported outcome.
@@ -153,7 +156,10 @@ func (r Recorder) advance(now time.Time) {
 			route.CanaryLatency = nil
 		}
 	}
-	if warmed || r.recentAge(now) >= recentTime && requestsOf(r.Recent.Counts) >= recentRequests {
+	age, requests := r.recentAge(now), requestsOf(r.Recent.Counts)
+	full := age >= recentTime && requests >= recentRequests
+	fullEarly := age >= busyRecentTime && requests >= busyRecentRequests
+	if warmed || full || fullEarly {
 		r.Recent, r.RecentSinceUnixMs = newTraffic(), now.UnixMilli()
 	}
 }
@@ -193,6 +199,7 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 		return // it is part of its client's history, but no evidence that the variant serves
 	}
 	trackVisitor(t, maxRows, call)
+	trackBurst(t, period, call)
 	total := side(counts, call.Canary)
 	for _, cohort := range []*donav1.Cohort{total, side(counts.Periods[period], call.Canary)} {
 		h := history{requests: 1}
@@ -226,20 +233,21 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 	if r.Final != nil {
 		return r.Final
 	}
-	c := &donav1.Comparison{All: summarize(r.All), Cold: !r.Warm, Accepted: r.Accepted}
+	c := &donav1.Comparison{All: summarize(r.All, now), Cold: !r.Warm, Accepted: r.Accepted}
 	for _, o := range r.SecondOpinions {
 		c.SecondOpinions = append(c.SecondOpinions, proto.CloneOf(o))
 	}
 	c.BlockedAddresses, c.BlockedRequests = r.blocked()
 	if requestsOf(r.Unidentified.Counts) > 0 {
-		c.Unidentified = summarize(r.Unidentified)
+		c.Unidentified = summarize(r.Unidentified, now)
 	}
-	if c.Recent = summarize(r.Recent); r.recentAge(now) < minRecentTime { // or a brief stall would dominate it
+	c.Recent = summarize(r.Recent, now)
+	if r.recentAge(now) < minRecentTime { // or it could consist of one burst
 		c.Recent.Periods = slices.DeleteFunc(c.Recent.Periods, func(p *donav1.ComparedPeriod) bool { return p.BasisPoints != FullShare })
 	}
 	for _, route := range r.Routes[:min(len(r.Routes), busiestRoutes)] {
 		if route.Counts.Route != "" {
-			c.Routes = append(c.Routes, summarize(route))
+			c.Routes = append(c.Routes, summarize(route, now))
 		}
 	}
 	for _, route := range r.RejectedRoutes {
@@ -248,19 +256,20 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 		onCanary := counts.Canary.Requests > 2*counts.Stable.Requests
 		frequent := 50*counts.Stable.Requests > r.All.Counts.Stable.Requests
 		if counts.Route != "" && (onCanary || frequent) {
-			c.RejectedRoutes = append(c.RejectedRoutes, summarize(route))
+			c.RejectedRoutes = append(c.RejectedRoutes, summarize(route, now))
 		}
 	}
 	c.AfterStable, c.AfterCanary = proto.CloneOf(r.AfterStable.GetCounts()), proto.CloneOf(r.AfterCanary.GetCounts())
 	return c
 }
 
-func summarize(t *statev1.TrafficState) *donav1.ComparedTraffic {
+func summarize(t *statev1.TrafficState, now time.Time) *donav1.ComparedTraffic {
 	counts := proto.CloneOf(t.Counts)
 	countClients(counts, t.Clients, t.GraphqlErrors)
 	if hasAllVisitors(t) && hasUnits(counts) {
 		countVisitors(counts, t.Visitors)
 	}
+	countBursts(counts, t, now)
 	setLatency(counts.Canary, t.CanaryLatency)
 	setLatency(counts.Stable, t.StableLatency)
 	return counts

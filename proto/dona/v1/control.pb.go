@@ -9722,7 +9722,7 @@ type Comparison struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	All    *ComparedTraffic       `protobuf:"bytes,1,opt,name=all,proto3" json:"all,omitempty"`       // since the first step
 	Routes []*ComparedTraffic     `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"` // up to 32, busiest first; one with few visitors has a hash as its path
-	Recent *ComparedTraffic       `protobuf:"bytes,3,opt,name=recent,proto3" json:"recent,omitempty"` // about the last minute of the step; at first, only a period at 100% is listed
+	Recent *ComparedTraffic       `protobuf:"bytes,3,opt,name=recent,proto3" json:"recent,omitempty"` // up to the last minute of the step, or less on a busy service; at first, only a period at 100% is listed
 	// Calls from xDS clients and from callers up to 0.3.0, which report no clients, paths or
 	// response lengths. They are not included in all.
 	Unidentified *ComparedTraffic `protobuf:"bytes,4,opt,name=unidentified,proto3" json:"unidentified,omitempty"`
@@ -10453,6 +10453,11 @@ type SymptomCount struct {
 	Code             string   `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                                  // the latest status with this symptom, in totals only
 	Visitors         uint64   `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`                                         // those of Cohort.visitors that had the symptom
 	RepeatedRequests uint64   `protobuf:"varint,8,opt,name=repeated_requests,json=repeatedRequests,proto3" json:"repeated_requests,omitempty"` // those in which one or two clients, among others, kept failing on a route; in totals only
+	// The canary's requests in the five seconds in which most had the symptom. One stall may explain those.
+	BurstRequests uint64 `protobuf:"varint,9,opt,name=burst_requests,json=burstRequests,proto3" json:"burst_requests,omitempty"`
+	// The other two are in totals only.
+	BurstRecent      bool `protobuf:"varint,10,opt,name=burst_recent,json=burstRecent,proto3" json:"burst_recent,omitempty"`                  // those seconds ended less than ten seconds ago
+	WorkedSinceBurst bool `protobuf:"varint,11,opt,name=worked_since_burst,json=workedSinceBurst,proto3" json:"worked_since_burst,omitempty"` // the canary has given a normal response after them
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -10541,6 +10546,27 @@ func (x *SymptomCount) GetRepeatedRequests() uint64 {
 		return x.RepeatedRequests
 	}
 	return 0
+}
+
+func (x *SymptomCount) GetBurstRequests() uint64 {
+	if x != nil {
+		return x.BurstRequests
+	}
+	return 0
+}
+
+func (x *SymptomCount) GetBurstRecent() bool {
+	if x != nil {
+		return x.BurstRecent
+	}
+	return false
+}
+
+func (x *SymptomCount) GetWorkedSinceBurst() bool {
+	if x != nil {
+		return x.WorkedSinceBurst
+	}
+	return false
 }
 
 // The details of a call that a caller selected for the compare gate.
@@ -12182,7 +12208,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bsymptoms\x18\x04 \x03(\v2\x15.dona.v1.SymptomCountR\bsymptoms\x12\x15\n" +
 	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
 	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\x87\x02\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xff\x02\n" +
 	"\fSymptomCount\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x18\n" +
@@ -12191,7 +12217,11 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fclient_rates\x18\x05 \x01(\x01R\vclientRates\x12\x12\n" +
 	"\x04code\x18\x06 \x01(\tR\x04code\x12\x1a\n" +
 	"\bvisitors\x18\a \x01(\x04R\bvisitors\x12+\n" +
-	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\"\x82\b\n" +
+	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\x12%\n" +
+	"\x0eburst_requests\x18\t \x01(\x04R\rburstRequests\x12!\n" +
+	"\fburst_recent\x18\n" +
+	" \x01(\bR\vburstRecent\x12,\n" +
+	"\x12worked_since_burst\x18\v \x01(\bR\x10workedSinceBurst\"\x82\b\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +

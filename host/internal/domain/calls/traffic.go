@@ -24,6 +24,7 @@ func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		Routes:             counts.GetRoutes(),
 		PagesWithoutSticky: counts.GetPagesWithoutSticky(),
 		WarmupLeft:         units.Millis(uint64(max(0, -sinceWarmup))),
+		WarmupEnd:          counts.GetWarmupEndUnixMs() / 1000,
 	}
 	canary, stable := r.GetSpec().GetCanaryVariant(), r.GetSpec().GetStableVariant()
 	if _, err := tx.GetMany(WindowKey(service, canary), WindowKey(service, stable), OpenKey(service)); err != nil {
@@ -42,7 +43,7 @@ func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 	usual := cmp.Or(r.GetUsual(), stableWindow.GetEarlier())
 	t.CanaryRecent = verdict.FailuresAfter(canaryWindow, wall.Unix()-WindowSeconds, usual)
 	t.StableRecent = verdict.FailuresAfter(stableWindow, wall.Unix()-WindowSeconds, usual)
-	t.Second = wall.Unix()
+	t.Second, t.CanarySeconds = wall.Unix(), canaryWindow.Buckets
 	t.CanaryCalls, t.StableCalls = canaryWindow.Observations, stableWindow.Observations
 	t.WorkingRoutes = slices.Concat(canaryWindow.WorkingRoutes, stableWindow.WorkingRoutes)
 

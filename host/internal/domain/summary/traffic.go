@@ -3,7 +3,9 @@ package summary
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -252,17 +254,53 @@ func (in *Input) endedFailures() *finding {
 	return f
 }
 
+// explainedShare is how many of a successor's failures its routes' warnings must count to describe it better.
+const explainedShare = 0.7
+
+// routesExplain reports whether the warnings about routes make one about the whole successor redundant.
+func (in *Input) routesExplain(standby *statev1.VariantRecord) bool {
+	routes := in.concerns(continues)
+	var failed uint32
+	for _, c := range routes {
+		if c.Shared || c.Subject == "" || c.Sampled {
+			return true
+		}
+		failed += c.Failed
+	}
+	return len(routes) > 0 && float64(failed) >= explainedShare*float64(standby.GetRates().GetFailed())
+}
+
+func successorEvidence(standby *statev1.VariantRecord) *evidence {
+	rates := standby.GetRates()
+	result := cmp.Or(standby.FailingSymptom, "far more of its latest requests failed than before its promotion")
+	onStandby := "not compared yet"
+	if rates.GetFailed() > 0 && standby.FailingSymptom == "" {
+		result = failureRate(rates.Failed, rates.Calls)
+		if rates.Sampled {
+			result += ", in a sample"
+		}
+		if rates.OldCalls > 0 {
+			onStandby = failureRate(rates.OldFailed, rates.OldCalls) + " before"
+		}
+	}
+	return &evidence{Label: "All routes", Text: standby.FailingSuccessor + ": " + result, OldText: standby.Variant + ": " + onStandby}
+}
+
+func failureRate(failed, calls uint64) string {
+	percent := strconv.FormatFloat(math.Round(1000*float64(failed)/float64(calls))/10, 'f', -1, 64)
+	return fmt.Sprintf("%d of %s failed (%s%%)", failed, count(calls, "request"), percent)
+}
+
 // failingSuccessor applies if no route explains the failures, for example without the compare gate.
 func (in *Input) failingSuccessor() *finding {
 	standby := in.Replaced
-	if standby == nil || !in.describes(standby.FailingSuccessor, standby.Variant) || len(in.concerns(continues)) > 0 {
+	if standby == nil || !in.describes(standby.FailingSuccessor, standby.Variant) || in.routesExplain(standby) {
 		return nil
 	}
 	variant, symptom := standby.FailingSuccessor, standby.FailingSymptomName
-	result := cmp.Or(standby.FailingSymptom, "far more of its latest requests failed than before its promotion")
 	f := &finding{
-		level: warning, variant: variant, attention: true, failing: symptom != classify.Slow.String(),
-		evidence: []*evidence{{Label: "All routes", Text: variant + ": " + result, OldText: standby.Variant + ": not compared yet"}},
+		level: warning, variant: variant, attention: true, failing: symptom != classify.Slow.String(), secondary: true,
+		evidence: []*evidence{successorEvidence(standby)},
 		now:      []string{in.serving(), "Dodona has no proof that the release is the cause"},
 		topics:   []Topic{topic(warning, controlDelay, variant, "")},
 		past:     clause("", verbOf(symptom).past),
@@ -328,7 +366,11 @@ func (in *Input) uncaughtErrors() *finding {
 			f.topics = append(f.topics, topic(notice, errorDelay, variant, "uncaught errors"))
 		}
 	}
-	f.now = []string{in.serving(), "No route keeps failing, so look it up in the log when you have time"}
+	advice := "No route keeps failing, so look it up in the log when you have time"
+	if in.Recent.Bad > 0 {
+		advice = fmt.Sprintf("%d of %s failed in the last minute, so look it up in the log", in.Recent.Bad, count(in.Recent.Total, "request"))
+	}
+	f.now = []string{in.serving(), advice}
 	f.actions = []*action{in.accept("Accept this error", variant, printed[0].Difference), in.report(variant)}
 	return f
 }

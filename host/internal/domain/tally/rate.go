@@ -60,6 +60,13 @@ func (r Rates) Excess(z float64) (low, high float64) {
 	return c - s - math.Hypot(c-cLow, sHigh-s), c - s + math.Hypot(cHigh-c, s-sLow)
 }
 
+// Surprise is the logarithm of the likelihood ratio between two different rates and a common one.
+func (r Rates) Surprise() float64 {
+	common := r.Canary.Plus(r.Stable)
+	apart := r.Canary.logLikelihood(r.Canary.Value()) + r.Stable.logLikelihood(r.Stable.Value())
+	return apart - common.logLikelihood(common.Value())
+}
+
 // Worse reports whether the canary's rate exceeds stable's by more than margin.
 func (r Rates) Worse(margin, z float64) bool {
 	low, _ := r.Excess(z)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
@@ -57,14 +56,14 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 		if err := cmp.Or(err, acceptedErr); err != nil {
 			return err
 		}
-		failedBefore := wasFailing == name && wasSymptom == ""
-		fails := m.latestCalls(w).FailsAsSuccessor(standby.FailureLimit, failedBefore)
-		if fails && !failedBefore && l.judgesByClient(name) {
-			fails = !verdict.OneClientFails(w, standby.FailureLimit)
+		successor := verdict.Successor{
+			Standby: standby, Window: w, Accepted: accepted, ByClient: l.judgesByClient(name),
+			WasFailing: wasFailing == name && wasSymptom == "",
 		}
+		var fails bool
+		standby.Rates, fails = successor.Fails(m.WallClock())
 		if fails {
 			standby.FailingSuccessor = name
-			standby.FailuresAccepted = l.judgesByClient(name) && slices.ContainsFunc(accepted, isFailureOfRoute)
 			return nil
 		}
 		var was string
@@ -80,10 +79,6 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 		}
 	}
 	return nil
-}
-
-func isFailureOfRoute(difference string) bool {
-	return strings.HasPrefix(difference, classify.Failure.String()+":")
 }
 
 // judgesByClient reports whether a variant's routes are evaluated, so that a single client's failures have

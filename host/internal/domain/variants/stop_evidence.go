@@ -19,9 +19,6 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// lastCallsValid is how long a variant's latest calls describe it, if no others follow.
-const lastCallsValid = 10 * time.Minute
-
 // decide applies the lifecycle rule to a variant whose standby timer has run for elapsed. It
 // reads the costly evidence only if nothing else prevents a stop.
 func (m *Manager) decide(tx store.ReadTx, l *lineup, variant string, elapsed time.Duration) (lifecycle.Decision, error) {
@@ -165,7 +162,7 @@ func (m *Manager) lastCalls(tx store.ReadTx, service, variant string) (verdict.O
 }
 
 func (m *Manager) latestCalls(w *statev1.Window) verdict.Outcomes {
-	return verdict.OutcomesAfter(w, m.WallClock().Add(-lastCallsValid).Unix())
+	return verdict.OutcomesAfter(w, m.WallClock().Add(-verdict.CallsValid).Unix())
 }
 
 // unlisted counts a variant's silent endpoints, and the silent or unhealthy ones that callers

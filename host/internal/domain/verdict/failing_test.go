@@ -14,7 +14,7 @@ func TestLevelsOfFailure(t *testing.T) {
 	burst := slices.Concat(failing(100)[:1], failing(0))
 	for name, c := range map[string]struct {
 		calls                                  Outcomes
-		broken, serving, successor, keepsAlive bool
+		broken, serving, exceeds, keepsAlive bool
 	}{
 		"no calls":  {nil, false, false, false, false},
 		"healthy":   {failing(0), false, true, false, false},
@@ -23,13 +23,10 @@ func TestLevelsOfFailure(t *testing.T) {
 		"all fail":  {failing(100), true, false, true, true},
 		"one burst": {burst, true, false, false, false},
 	} {
-		got := []bool{c.calls.Broken(), c.calls.Serving(latestCalls), c.calls.FailsAsSuccessor(minFailureLimit, false), c.calls.PreventsStop(minFailureLimit)}
-		if want := []bool{c.broken, c.serving, c.successor, c.keepsAlive}; !slices.Equal(got, want) {
+		got := []bool{c.calls.Broken(), c.calls.Serving(latestCalls), c.calls.Exceeds(minFailureLimit), c.calls.PreventsStop(minFailureLimit)}
+		if want := []bool{c.broken, c.serving, c.exceeds, c.keepsAlive}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
-	}
-	if !Outcomes(nil).FailsAsSuccessor(0, true) || failing(0).FailsAsSuccessor(0, true) {
-		t.Error("a failing successor must recover by serving, and not by getting no calls")
 	}
 }
 

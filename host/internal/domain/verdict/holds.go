@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -24,12 +25,41 @@ const (
 // refusals are the symptoms of a version that has lost its sessions, its routes or its credentials.
 var refusals = []classify.Symptom{classify.Denied, classify.Redirect, classify.ClientError, classify.NotFound}
 
-// failingRoute holds a canary that keeps giving several users server errors on a route.
-func (in *Input) failingRoute(c Check) (Check, bool) {
-	if in.Comparison.FailingRoute == "" {
+// keepsFailing holds a canary that keeps giving several users server errors, on a route or as a whole.
+func (in *Input) keepsFailing(c Check) (Check, bool) {
+	if in.Comparison.FailingRoute != "" {
+		return in.holdFor(c, in.Comparison.FailingRoute)
+	}
+	detail := in.describeFailures()
+	if detail == "" {
 		return c, false
 	}
-	return in.holdFor(c, in.Comparison.FailingRoute)
+	c.Difference = cmp.Or(c.Difference, classify.Failure.String())
+	return in.holdFor(c, detail)
+}
+
+// describeFailures returns "" unless the canary fails more than stable does at the same time, even without
+// the client that failed most.
+func (in *Input) describeFailures() string {
+	in = in.alike()
+	t, p := in.Traffic, probe{symptom: classify.Failure, accepted: in.Comparison.Accepted}
+	if in.Comparison.Replaced || classify.Covers(p.accepted, p.symptom.String()) {
+		return ""
+	}
+	canary := t.CanaryCalls.since(max(in.firstStepSecond(), t.WarmupEnd)).where((*statev1.Observation).GetCompared)
+	witnesses, _ := p.withoutWorstClient(canary)
+	latestOnStable, _ := t.StableCalls.latest(persistentCalls, persistentSeconds)
+	period := p.sampledCalls(witnesses).failingPeriod(toleranceFor(p.rate(latestOnStable).Value()), t.Second)
+	if period == nil || t.Second-period.latestFailure() > int64(maxPause.Seconds()) {
+		return ""
+	}
+	onStable := p.rate(t.StableCalls.since(period.began()))
+	if !toleranceFor(onStable.Value()).exceededBy(period.sum()) {
+		return ""
+	}
+	canary = canary.since(period.began())
+	_, users, _ := p.byClient(canary)
+	return fmt.Sprintf("%s sampled requests failed on %s, and %s on %s; users affected: %d", p.rate(canary), in.Plan.Canary, onStable, in.Plan.Stable, users)
 }
 
 // refusesMost holds a canary that refuses most requests of its users.
@@ -45,7 +75,7 @@ func (in *Input) refusesMost(c Check) (Check, bool) {
 // keepsFailingUsers reports whether either rule finds a fault.
 func (in *Input) keepsFailingUsers() bool {
 	refused, _ := in.describeRefusals()
-	return in.Comparison.FailingRoute != "" || refused != ""
+	return in.Comparison.FailingRoute != "" || refused != "" || in.describeFailures() != ""
 }
 
 // holdFor applies in the last step and in the evidence step. In the others, a larger share is the faster
@@ -123,8 +153,12 @@ func hasSymptom(call *statev1.Observation) bool { return call.Symptom != 0 }
 
 // sinceFirstStep returns the calls of this rollout on routes that are known to work.
 func (in *Input) sinceFirstStep(o Observations) Observations {
-	began := in.Traffic.Second - int64(in.Now.Sub(in.FirstStepStarted).Seconds())
-	return o.onWorkingRoutes(in.Traffic.WorkingRoutes).where(func(call *statev1.Observation) bool { return call.Second >= began })
+	return o.onWorkingRoutes(in.Traffic.WorkingRoutes).since(in.firstStepSecond())
+}
+
+// firstStepSecond returns when the first step began, by the clock of the observations.
+func (in *Input) firstStepSecond() int64 {
+	return in.Traffic.Second - int64(in.Now.Sub(in.FirstStepStarted).Seconds())
 }
 
 func isRefused(call *statev1.Observation) bool {

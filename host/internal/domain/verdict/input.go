@@ -72,9 +72,11 @@ type Traffic struct {
 	EarlierStable              *statev1.Histogram // of the earlier steps
 	CanaryOpen, StableOpen     OpenCalls
 	CanaryRecent, StableRecent Outcomes                // of the last minute, in any step
+	CanarySeconds              []*statev1.Bucket       // its window, oldest first
 	Callers                    []*statev1.CallerCounts // of the canary
 	Routes                     []*statev1.RouteCounts
 	WarmupLeft                 time.Duration // 0 before and after the warm-up
+	WarmupEnd                  int64         // in Unix time; 0 without one
 
 	CanaryCalls, StableCalls Observations
 	WorkingRoutes            []uint32 // hashes of the routes that have had a normal response

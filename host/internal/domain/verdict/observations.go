@@ -100,7 +100,8 @@ type probe struct {
 	accepted []string      // differences
 	only     []uint32      // if not empty, the routes on which it counts
 
-	indexPages bool // StoredIndexPage counts too
+	indexPages      bool // StoredIndexPage counts too
+	ignoresAccepted bool // so do the calls that were accepted when they were reported
 }
 
 // newProbe returns false if the symptom is accepted, or if its usual rate is unknown.
@@ -139,7 +140,8 @@ func (p probe) affects(call *statev1.Observation) bool {
 		has = call.Symptom == 0 && classify.IsSlow(time.Duration(call.LatencyMs)*time.Millisecond, p.median)
 	}
 	counts := len(p.only) == 0 || call.Route == 0 || slices.Contains(p.only, call.Route)
-	return has && counts && !p.accepts(call)
+	accepted := !p.ignoresAccepted && p.accepts(call)
+	return has && counts && !accepted
 }
 
 // accepts also matches the hash of a route that was accepted after the call.

@@ -91,7 +91,7 @@ var compareRules = []compareRule{
 	{"worse with all traffic", (*Input).worseWithAllTraffic},
 	{"shared fault", (*Input).sharedFault},
 	{"proven, but stable is worse", (*Input).provenButStableIsWorse},
-	{"failing route", (*Input).failingRoute},
+	{"keeps failing", (*Input).keepsFailing},
 	{"refuses most requests", (*Input).refusesMost},
 	{"suspected route", (*Input).suspectedRoute},
 	{"evidence step", (*Input).awaitEvidence},

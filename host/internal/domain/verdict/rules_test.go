@@ -157,6 +157,7 @@ func TestTrafficRules(t *testing.T) {
 			{"none", "", unchanged, notApplied, ""},
 			{"overdue", "", open(100, 0, 5*time.Second), Missing, "overdue"},
 			{"hung", "", open(100, 0, 40*time.Second), Breach, "100 requests have had no response for 30s"},
+			{"one stall, with an older gate", "", abandoning(20, 3), Breach, "abandoned"},
 			{"long polls on both", "", open(100, 100, 40*time.Second), notApplied, ""},
 		},
 		"xDS coverage": {
@@ -338,7 +339,9 @@ func TestCompareRules(t *testing.T) {
 			{"it stopped once", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 1}), Missing, "waiting to see"},
 			{"it stopped twice", "", sharedFault(&statev1.CanaryPause{Symptom: "not-found", Confirmations: 2}), Breach, "stopped both times that v2 got no traffic"},
 		},
-		"failing route": {
+		"keeps failing": {
+			{"for several users", "", failingUsers(4, 0), Missing, "19 of 39 sampled requests failed on v2, and 0 of 39 on v1; users affected: 4"},
+			{"for two users", "", failingUsers(2, 0), Missing, "users affected: 2"},
 			{"at first", "", failingRoute(time.Minute, unchanged), Missing, "checking a possible difference: POST /save failed"},
 			{"without an end", "", failingRoute(time.Hour, unchanged), Missing, "POST /save failed; v2 is not promoted while that lasts"},
 			{"in the last step", "", failingRoute(time.Hour, func(in *Input) {
@@ -351,6 +354,20 @@ func TestCompareRules(t *testing.T) {
 			{"on the only route", "", refusing(1, 9, false), Missing, "for 4 users, against 0 of 20"},
 		},
 		"evidence step": {
+			{"one user keeps failing", "", failingUsers(1, 0), Pass, ""},
+			{"several fail on stable too", "", failingUsers(4, 2), Pass, ""},
+			{"their failures are accepted", "", func(in *Input) {
+				failingUsers(4, 0)(in)
+				in.Comparison.Accepted = []string{"failure"}
+			}, Pass, ""},
+			{"their failures are long past", "", func(in *Input) {
+				failingUsers(4, 0)(in)
+				in.Traffic.Second += 700
+			}, Pass, ""},
+			{"they were warming up", "", func(in *Input) {
+				failingUsers(4, 0)(in)
+				in.Traffic.WarmupEnd = now.Unix()
+			}, Pass, ""},
 			{"the busiest route is restricted", "", refusing(5, 2, false), Pass, ""},
 			{"stable refuses them too", "", refusing(5, 9, true), Pass, ""},
 			{"the refusals are accepted", "", func(in *Input) {

@@ -146,8 +146,7 @@ func (in *Input) sharedProbe(s classify.Symptom) (probe, bool) {
 // sinceChange returns the calls that were compared since the rollout began or the last pause
 // ended. It returns none if they are all outdated.
 func (in *Input) sinceChange(o Observations) Observations {
-	began := in.Traffic.Second - int64(in.Now.Sub(in.FirstStepStarted).Seconds())
-	since := max(began, in.Pause.GetChangedUnix())
+	since := max(in.firstStepSecond(), in.Pause.GetChangedUnix())
 	o = o.where(func(call *statev1.Observation) bool { return call.Compared && call.Second >= since })
 	if len(o) > 0 && in.Traffic.Second-o[len(o)-1].Second > int64(observationLifetime.Seconds()) {
 		return nil

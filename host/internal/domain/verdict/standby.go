@@ -3,6 +3,10 @@ package verdict
 import (
 	"cmp"
 	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/support/units"
@@ -11,13 +15,13 @@ import (
 )
 
 // A promoted variant is watched for as long as it has a standby. There is no control group then,
-// so its failures are compared with a limit that is set at the promotion. That is the highest of
-// minFailureLimit, the rollout's own error limit and up to twice stable's failure rate, because a service
-// that always fails that often would otherwise keep its standby forever. If stable served fewer than
-// minBaseline requests, its usual rate is unknown, and the limit is mostRate.
+// so its failures are compared with those of the standby before the promotion.
+
+// minFailureLimit is the lowest rate that is too high for any service, whatever little is known about it.
 const minFailureLimit = 0.1
 
-// FailureLimit returns a rate well above the service's usual one, for a rollout that is ending.
+// FailureLimit returns a rate well above the service's usual one, for a rollout that is ending. It is the
+// most that is tolerated after the promotion, and hosts up to 0.8.0 know no other limit.
 // If a difference was accepted, the canary's own rate may be the usual one.
 func (p Plan) FailureLimit(counts *statev1.StepCounts, accepted bool) float64 {
 	usual := tally.Unanswered(tally.Sum(counts.GetEarlierStable(), counts.GetStable()))
@@ -34,23 +38,119 @@ func (p Plan) FailureLimit(counts *statev1.StepCounts, accepted bool) float64 {
 	return min(max(limit, farAbove(base)), BrokenRate)
 }
 
-// FailsAsSuccessor reports whether a variant fails in a standby's place. limit is the result of
-// FailureLimit, or 0 if that is unknown. A variant that was failing remains so when its callers
-// give up, until it serves again.
-func (o Outcomes) FailsAsSuccessor(limit float64, wasFailing bool) bool {
-	limit = cmp.Or(limit, mostRate)
-	return !o.recovered(limit) && (wasFailing || o.Exceeds(limit))
+// RatesAtEnd returns what a promoted variant's failures are compared with. before has stable's calls
+// before the rollout, and may be nil.
+func (p Plan) RatesAtEnd(counts *statev1.StepCounts, before *statev1.Histogram) *statev1.FailureRates {
+	if len(p.Spec.GetFailureStatuses())+len(p.Spec.GetSuccessStatuses()) > 0 {
+		before = nil // failures meant something else then
+	}
+	old := tally.Unanswered(tally.Sum(before, counts.GetEarlierStable(), counts.GetStable()))
+	rates := &statev1.FailureRates{OldFailed: old.Bad, OldCalls: old.Total}
+	if !p.noErrorLimit {
+		rates.ErrorLimit = float64(LimitOf(p.Spec).BasisPoints()) / units.FullShare
+	}
+	return rates
 }
 
-// OneClientFails reports whether the failures of a variant's last minute are within a limit, apart from
-// those of one client among several.
-func OneClientFails(w *statev1.Window, limit float64) bool {
-	all, p := Observations(w.GetObservations()), probe{symptom: classify.Failure}
-	latest, _ := all.latest(1, 60)
-	worst := mostCommon(latest.where(p.affects), (*statev1.Observation).GetClient)
-	isOther := func(call *statev1.Observation) bool { return call.Client != worst }
-	_, _, others := p.byClient(all.where(isOther))
-	return worst != 0 && others > 1 && p.rate(latest.where(isOther)).Value() <= cmp.Or(limit, mostRate)
+// A Successor is a variant that serves in a standby's place.
+type Successor struct {
+	Standby  *statev1.VariantRecord
+	Window   *statev1.Window
+	Accepted []string // differences
+	// ByClient means that a single client's failures have a warning of their own. An error limit counts requests.
+	ByClient   bool
+	WasFailing bool
+}
+
+const (
+	// clusterFactor raises the evidence that a tolerance below minFailureLimit requires. A few failures in a
+	// row would otherwise exceed it, as retries and the files of one page do.
+	clusterFactor = 3
+	// CallsValid is how long a variant's last counted calls describe it, if no others follow.
+	CallsValid = 10 * time.Minute
+)
+
+func (s Successor) tolerance() tolerance {
+	rates, highest := s.Standby.GetRates(), cmp.Or(s.Standby.GetFailureLimit(), mostRate)
+	old := tally.Rate{Bad: rates.GetOldFailed(), Total: rates.GetOldCalls()}
+	_, possible := old.Interval(holdZ)
+	lowest := max(possible, rates.GetErrorLimit())
+	if old.Total < minBaseline {
+		lowest = highest
+	}
+	if s.ByClient && classify.Covers(s.Accepted, classify.Failure.String()) {
+		highest = max(highest, mostRate)
+		lowest = highest
+	}
+	t := toleranceFor(old.Value())
+	t.usual, t.limit = min(max(t.usual, lowest), highest), min(max(t.limit, lowest), highest)
+	t.surprise += clusterFactor * math.Log(max(1, minFailureLimit/t.usual))
+	if s.WasFailing {
+		return t.continued()
+	}
+	return t
+}
+
+// Fails reports whether the successor fails more than the standby did, and returns the rates of both. One that
+// was failing remains so when its callers give up, until it serves again.
+func (s Successor) Fails(now time.Time) (*statev1.FailureRates, bool) {
+	was := s.Standby.GetRates()
+	counted := countedCalls(s.Window, now.Add(-CallsValid).Unix())
+	if len(counted) == 0 {
+		return was, s.WasFailing
+	}
+	calls, sampled := s.failingCalls(counted)
+	rates := &statev1.FailureRates{
+		OldFailed: was.GetOldFailed(), OldCalls: was.GetOldCalls(), ErrorLimit: was.GetErrorLimit(),
+		Failed: calls.Bad, Calls: calls.Total, Sampled: sampled,
+	}
+	// Once the rate has exceeded that limit, tests may have lowered it.
+	wasBelow := !s.WasFailing || was.GetBelowLimit()
+	rates.BelowLimit = calls.Bad > 0 && wasBelow && calls.Value() <= s.Standby.GetFailureLimit()
+	return rates, calls.Bad > 0
+}
+
+// failingCalls returns the calls since too many began to fail, or none. The counts of the last minute decide
+// sooner on a busy service, and the sample covers enough time for a quiet one.
+func (s Successor) failingCalls(counted timeline) (_ tally.Rate, sampled bool) {
+	now := counted[0].second // a pause without calls shows nothing
+	tolerated, p := s.tolerance(), probe{symptom: classify.Failure}
+	all := Observations(s.Window.GetObservations())
+	switch {
+	case !s.ByClient, classify.Covers(s.Accepted, classify.Failure.String()):
+		p.ignoresAccepted = true
+	default:
+		p.accepted = s.Accepted
+	}
+	countsAccepted := slices.ContainsFunc(p.accepted, isFailureOfRoute)
+	period := counted.failingPeriod(tolerated, now)
+	if period != nil && !countsAccepted && !s.oneClientFails(p, all.since(period.began())) {
+		return period.sum(), false
+	}
+	witnesses := all
+	if others, n := p.withoutWorstClient(all); s.ByClient && n > 0 {
+		witnesses = others
+	}
+	period = p.sampledCalls(witnesses).failingPeriod(tolerated, now)
+	if period == nil {
+		return tally.Rate{}, false
+	}
+	return p.rate(all.since(period.began())), true
+}
+
+func isFailureOfRoute(difference string) bool {
+	return strings.HasPrefix(difference, classify.Failure.String()+":")
+}
+
+// oneClientFails reports whether the calls are tolerable, apart from those of one client among several.
+func (s Successor) oneClientFails(p probe, latest Observations) bool {
+	_, clients := p.withoutWorstClient(s.Window.GetObservations())
+	hasClients := slices.ContainsFunc(latest, func(call *statev1.Observation) bool { return call.Client != 0 })
+	others, _ := p.withoutWorstClient(latest)
+	tolerated := s.tolerance()
+	tolerated.surprise = min(tolerated.surprise, holdSurprise)
+	several := s.ByClient && hasClients && clients > 1
+	return several && !tolerated.exceededBy(p.rate(others))
 }
 
 // A successor has a new symptom after this many observations over this many seconds.
@@ -101,17 +201,5 @@ func newSymptom(w *statev1.Window, usual *statev1.Histogram, accepted []string) 
 }
 
 // PreventsStop reports whether the very latest calls fail too often for a standby to stop. It
-// needs less evidence than FailsAsSuccessor, because it raises no alarm.
+// needs less evidence than Successor.Fails, because it raises no alarm.
 func (o Outcomes) PreventsStop(limit float64) bool { return o.FailureRate() > max(limit, mostRate) }
-
-// recovered reports whether the latest calls are clearly within limit again.
-func (o Outcomes) recovered(limit float64) bool {
-	var r tally.Rate
-	for i, second := range o {
-		r = r.Plus(second)
-		if i >= failingSeconds && r.Total >= 5*latestCalls {
-			break
-		}
-	}
-	return r.Total > 0 && r.Value() <= limit*3/4
-}

@@ -3,9 +3,11 @@ package verdict
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -66,6 +68,43 @@ func (in *Input) isolated(w waits, step tally.Rate) bool {
 	return few && !ongoing
 }
 
+// mayHaveStalled reports whether one stall of the canary explains the calls that callers have given up on.
+// That only holds a step with the compare gate, as it does for the rates of the symptoms.
+func (in *Input) mayHaveStalled(w waits, limit float64) bool {
+	t := in.Traffic
+	if in.Plan.Gate != Compare || !in.Plan.noErrorLimit || t.CanaryOpen.Waiting(w.hung) > 0 {
+		return false
+	}
+	var abandoned timeline
+	for _, b := range slices.Backward(t.CanarySeconds) {
+		abandoned = append(abandoned, timedCalls{b.GetSecond(), w.abandoned(b.GetCalls())})
+	}
+	burst, later := abandoned.worstBurst()
+	all := abandoned.sum()
+	if burst.sum().Bad < minBad {
+		return all.Bad == 0 && all.Total > 0
+	}
+	rest := tally.Rate{Bad: all.Bad - burst.sum().Bad, Total: all.Total - burst.sum().Total}
+	continues := rest.Bad >= minBad && rest.Value() > limit
+	recent := t.Second-burst[0].second < int64(comparison.BurstWait.Seconds())
+	worked := later.sum().Total > later.sum().Bad
+	return !continues && (recent || worked)
+}
+
+// worstBurst returns the few seconds with the most bad calls, and the later ones.
+func (t timeline) worstBurst() (burst, later timeline) {
+	for from, newest := range t {
+		to := from
+		for to < len(t) && newest.second-t[to].second < comparison.BurstSeconds {
+			to++
+		}
+		if newest.Bad > 0 && t[from:to].sum().Bad > burst.sum().Bad {
+			burst, later = t[from:to], t[:from]
+		}
+	}
+	return burst, later
+}
+
 // unansweredCalls accounts for calls without an outcome: those abandoned after an unusually long
 // wait, and those still waiting. Callers cancel and long-poll on healthy services too, so the
 // canary is always measured against stable.
@@ -84,7 +123,7 @@ func (in *Input) unansweredCalls() (Check, bool) {
 		}
 		return c, true
 	}
-	if !in.starvesStable() {
+	if !in.starvesStable() && !in.mayHaveStalled(w, limit) {
 		periods := []tally.Rates{in.unansweredInStep(w, w.hung), t.Late.rates(w.abandoned), t.Last10.rates(w.abandoned), t.Last60.rates(w.abandoned)}
 		for _, r := range periods {
 			if provenWorse(r, limit) && r.Canary.Value() > 2*r.Stable.Value() {
