@@ -22,7 +22,7 @@ const (
 )
 
 var (
-	fleetParts    = flag.String("parts", "reports,overload,failover,leases,import", "fleet: parts to run")
+	fleetParts    = flag.String("parts", "reports,overload,failover,leases,import,traffic", "fleet: parts to run")
 	fleetStores   = flag.String("stores", "embedded,redis", "fleet: stores to run them on")
 	fleetScale    = flag.Float64("scale", 1, "fleet: factor for all sizes, 0.01 to 1")
 	fleetDuration = flag.Duration("duration", 10*time.Minute, "fleet: length of the reports measurement; use whole minutes, the audit summary interval")
@@ -46,6 +46,7 @@ func fleetJobs() (all []job) {
 		{"overload", "rolling back a bad canary under overload and with a full store", fleetOverload},
 		{"leases", "heartbeating endpoints on one mTLS host", fleetLeases},
 		{"import", "importing proxies and running their first checks", fleetImport},
+		{"traffic", "workers reporting outcomes to one mTLS host that keeps totals", fleetTraffic},
 	} {
 		for _, store := range []string{"embedded", "redis"} {
 			all = append(all, job{fleetJobName(part.name, store), part.does, func() ([]row, string, error) { return part.run(store) }, true})

@@ -8,10 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/worker"
 	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
@@ -99,6 +98,15 @@ func (f *importFigures) measure(s *site, store string, upstreams int, addresses 
 
 // startPool starts a host and a worker, with one proxy in each upstream.
 func (s *site) startPool(store string, upstreams int, proxy string) (controlplanev1.PoolAdminClient, error) {
+	conn, err := s.publishPool(store, upstreams, proxy)
+	if err == nil {
+		_, err = s.startWorker(worker.Config{WorkerID: "w"})
+	}
+	return controlplanev1.NewPoolAdminClient(conn), err
+}
+
+// publishPool starts a host with one proxy in each upstream, and returns an admin's connection.
+func (s *site) publishPool(store string, upstreams int, proxy string) (*grpc.ClientConn, error) {
 	if err := s.startHost(store); err != nil {
 		return nil, err
 	}
@@ -119,14 +127,5 @@ func (s *site) startPool(store string, upstreams int, proxy string) (controlplan
 	}); err != nil {
 		return nil, err
 	}
-	id, err := newFleetIdentity("bench/worker/w")
-	if err != nil {
-		return nil, err
-	}
-	w, err := worker.New(worker.Config{Target: s.address, ClusterID: "bench", WorkerID: "w", InstanceID: "w-1", Credentials: credentials.NewTLS(identity.ClientTLS(id))})
-	if err != nil {
-		return nil, err
-	}
-	go func() { _ = w.Run(s.ctx) }() // a failure shows as a worker without proxies
-	return pools, nil
+	return conn, nil
 }

@@ -2749,7 +2749,6 @@ type Outcome struct {
 	ConnectMs     uint32 `protobuf:"varint,17,opt,name=connect_ms,json=connectMs,proto3" json:"connect_ms,omitempty"` // STAGE_TUNNEL: the time to establish it; latency_ms is its lifetime
 	SiteBan       bool   `protobuf:"varint,18,opt,name=site_ban,json=siteBan,proto3" json:"site_ban,omitempty"`       // the ban applies only to target_host, not to the whole routing
 	ClientBan     bool   `protobuf:"varint,19,opt,name=client_ban,json=clientBan,proto3" json:"client_ban,omitempty"` // the client reported the ban, which applies only to that client
-	BanEnded      bool   `protobuf:"varint,20,opt,name=ban_ended,json=banEnded,proto3" json:"ban_ended,omitempty"`    // the ban that site_ban and client_ban identify ended early
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2913,13 +2912,6 @@ func (x *Outcome) GetSiteBan() bool {
 func (x *Outcome) GetClientBan() bool {
 	if x != nil {
 		return x.ClientBan
-	}
-	return false
-}
-
-func (x *Outcome) GetBanEnded() bool {
-	if x != nil {
-		return x.BanEnded
 	}
 	return false
 }
@@ -5818,7 +5810,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"\boutcomes\x18\x04 \x03(\v2\x18.controlplane.v1.OutcomeR\boutcomes\x12\x19\n" +
 	"\bqueue_id\x18\x05 \x01(\x06R\aqueueId\x12\x16\n" +
 	"\x06offset\x18\x06 \x01(\x04R\x06offset\x12\x18\n" +
-	"\adropped\x18\a \x01(\x04R\adropped\"\x91\b\n" +
+	"\adropped\x18\a \x01(\x04R\adropped\"\xf4\a\n" +
 	"\aOutcome\x12\x19\n" +
 	"\bproxy_id\x18\x01 \x01(\tR\aproxyId\x12\x18\n" +
 	"\arouting\x18\x02 \x01(\tR\arouting\x124\n" +
@@ -5847,8 +5839,7 @@ const file_controlplane_v1_controlplane_proto_rawDesc = "" +
 	"connect_ms\x18\x11 \x01(\rR\tconnectMs\x12\x19\n" +
 	"\bsite_ban\x18\x12 \x01(\bR\asiteBan\x12\x1d\n" +
 	"\n" +
-	"client_ban\x18\x13 \x01(\bR\tclientBan\x12\x1b\n" +
-	"\tban_ended\x18\x14 \x01(\bR\bbanEnded\"J\n" +
+	"client_ban\x18\x13 \x01(\bR\tclientBan\"J\n" +
 	"\aRequest\x12\x17\n" +
 	"\x13REQUEST_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eREQUEST_SERVED\x10\x01\x12\x12\n" +

@@ -23,7 +23,7 @@ var commandGroups = map[string][]helpGroup{
 	},
 	"dona pool": {
 		{"Use a proxy list", "serve check"},
-		{"Inspect a pool", "availability proxies workers"},
+		{"Inspect a pool", "traffic availability proxies workers"},
 		{"Configure a pool", "config upstream routing"},
 		{"Watch gateways and checkers", "members forget"},
 		{"Manage proxies", "import extract disable enable drain remove"},

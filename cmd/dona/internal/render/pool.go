@@ -22,7 +22,11 @@ func (s Style) Proxies(proxies []*controlplanev1.ProxyStatus) []string {
 		if col != 3 {
 			return ""
 		}
-		return proxyColor(proxies[row-1].GetState())
+		p := proxies[row-1]
+		if len(p.GetAvoided()) > 0 && p.GetState() == controlplanev1.ProxyStatus_STATE_AVAILABLE {
+			return yellow
+		}
+		return proxyColor(p.GetState())
 	}
 	t.add("PROXY", "UPSTREAM", "ADDRESS", "STATE", "OWNER", "ACTIVE", "RESERVED", "EXPIRES", "EGRESS", "ERROR")
 	for _, p := range proxies {
@@ -30,6 +34,7 @@ func (s Style) Proxies(proxies []*controlplanev1.ProxyStatus) []string {
 		if problem != "" && p.GetSourceLine() > 0 && p.GetState() != controlplanev1.ProxyStatus_STATE_EXPIRED {
 			problem += fmt.Sprintf(" (line %d)", p.GetSourceLine())
 		}
+		problem = withAvoidances(problem, p.GetAvoided())
 		t.add(Clean(x.GetProxyId()), Clean(x.GetUpstream()), Clean(proxyURL(x, nil)), ProxyState(p.GetState()), dash(p.GetOwnerWorkerId()),
 			strconv.FormatUint(uint64(p.GetActive()), 10), strconv.FormatUint(uint64(p.GetReserved()), 10), stamp(x.GetExpiresAt()), dash(p.GetEgressIp()), problem)
 	}
@@ -146,6 +151,7 @@ func (s Style) Availability(upstreams []*controlplanev1.UpstreamAvailability) []
 			state += fmt.Sprintf(", %d excluded from %s", u.Excluded[routing], Clean(routing))
 		}
 		sources = append(sources, Source(u)...)
+		sources = append(sources, bannedLines(u)...)
 		for _, alarm := range u.GetAlarms() {
 			sources = append(sources, Clean(u.GetUpstream()+": "+alarm))
 		}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
@@ -18,10 +19,10 @@ import (
 
 // Bans and ejections are spread over a fixed number of records, so that one change rewrites few.
 const (
-	shards       = 256
-	maxPerShard  = 128
-	maxPerProxy  = 64
-	maxAvoidance = 24 * time.Hour
+	shards        = 256
+	maxShardBytes = 12 << 10 // about 128 entries; all shards fit in one transaction
+	maxPerProxy   = 64
+	maxAvoidance  = 24 * time.Hour
 
 	kindBan      = controlplanev1.Avoidance_KIND_BAN
 	kindEjection = controlplanev1.Avoidance_KIND_EJECTION
@@ -68,20 +69,15 @@ func appendChanges(changes []change, o *controlplanev1.Outcome, site, client str
 	if o.ProxyId == "" {
 		return changes
 	}
-	banned := o.Verdict == controlplanev1.Outcome_VERDICT_BANNED && o.EjectedMs > 0
 	duration := min(time.Duration(o.EjectedMs)*time.Millisecond, maxAvoidance)
-	if banned || o.BanEnded {
-		c := change{scope: scope{proxyID: o.ProxyId, kind: kindBan, routing: o.Routing, site: site}, wholeRouting: !o.SiteBan}
-		if o.ClientBan {
-			c.client = client
-		}
-		if banned {
-			c.reason, c.duration = reasonOf(o), duration
-		}
-		changes = append(changes, c)
-	}
 	ejection := scope{proxyID: o.ProxyId, kind: kindEjection}
 	switch o.Verdict {
+	case controlplanev1.Outcome_VERDICT_BANNED:
+		ban := scope{proxyID: o.ProxyId, kind: kindBan, routing: o.Routing, site: site}
+		if o.ClientBan {
+			ban.client = client
+		}
+		changes = append(changes, change{scope: ban, wholeRouting: !o.SiteBan, reason: reasonOf(o), duration: duration})
 	case controlplanev1.Outcome_VERDICT_EJECTED:
 		changes = append(changes, change{scope: ejection, reason: reasonOf(o), duration: duration})
 	case controlplanev1.Outcome_VERDICT_RESTORED:
@@ -110,15 +106,12 @@ func applyChanges(tx store.Tx, changes []change) error {
 			return err
 		}
 		for _, c := range changes {
-			next := &statev1.AvoidedProxy{
+			shard.Entries = append(shard.Entries, &statev1.AvoidedProxy{
 				ProxyId: c.proxyID, Kind: c.kind, Routing: c.routing, Site: c.site, WholeRouting: c.wholeRouting, Client: c.client,
 				Reason: c.reason, UntilMs: now.Add(c.duration).UnixMilli(),
-			}
-			replaced := scopeOf(next)
-			shard.Entries = slices.DeleteFunc(shard.Entries, func(e *statev1.AvoidedProxy) bool { return scopeOf(e) == replaced })
-			shard.Entries = append(shard.Entries, next)
-			shard.Entries = withinLimits(inEffect(shard.Entries, now.UnixMilli()))
+			})
 		}
+		shard.Entries = withinLimits(inEffect(lastOfEachScope(shard.Entries), now.UnixMilli()))
 		if err := store.Save(tx, key, shard); err != nil {
 			return err
 		}
@@ -130,22 +123,39 @@ func inEffect(entries []*statev1.AvoidedProxy, nowMs int64) []*statev1.AvoidedPr
 	return slices.DeleteFunc(entries, func(e *statev1.AvoidedProxy) bool { return e.UntilMs <= nowMs })
 }
 
-// withinLimits removes an entry if the last one added exceeds a limit. It takes the oldest of the
-// proxy that has the most, so that as many proxies as possible stay marked.
-func withinLimits(entries []*statev1.AvoidedProxy) []*statev1.AvoidedProxy {
-	if len(entries) <= maxPerProxy {
-		return entries
-	}
-	perProxy, most := map[string]int{}, 0
+func lastOfEachScope(entries []*statev1.AvoidedProxy) []*statev1.AvoidedProxy {
+	last := make(map[scope]*statev1.AvoidedProxy, len(entries))
 	for _, e := range entries {
-		perProxy[e.ProxyId]++
-		most = max(most, perProxy[e.ProxyId])
+		last[scopeOf(e)] = e
 	}
-	if len(entries) <= maxPerShard && most <= maxPerProxy {
-		return entries
+	return slices.DeleteFunc(entries, func(e *statev1.AvoidedProxy) bool { return last[scopeOf(e)] != e })
+}
+
+// withinLimits keeps the latest entry of each proxy, then the one before it, and so on while there
+// is room. So as many proxies as possible stay marked.
+func withinLimits(entries []*statev1.AvoidedProxy) []*statev1.AvoidedProxy {
+	var rounds [maxPerProxy][]int
+	perProxy := map[string]int{}
+	for i, e := range slices.Backward(entries) {
+		if n := perProxy[e.ProxyId]; n < maxPerProxy {
+			rounds[n] = append(rounds[n], i)
+			perProxy[e.ProxyId]++
+		}
 	}
-	i := slices.IndexFunc(entries, func(e *statev1.AvoidedProxy) bool { return perProxy[e.ProxyId] == most })
-	return slices.Delete(entries, i, i+1)
+	keep, size := make([]bool, len(entries)), 0
+	for _, i := range slices.Concat(rounds[:]...) {
+		if size += proto.Size(entries[i]); size > maxShardBytes {
+			break
+		}
+		keep[i] = true
+	}
+	var kept []*statev1.AvoidedProxy
+	for i, e := range entries {
+		if keep[i] {
+			kept = append(kept, e)
+		}
+	}
+	return kept
 }
 
 // Avoided has the bans and ejections that are in effect, by proxy ID.

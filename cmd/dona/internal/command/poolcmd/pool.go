@@ -23,7 +23,7 @@ func Command(a *cliapp.App) *cobra.Command {
 		cliapp.Group("config", "Validate, publish and show the egress configuration",
 			configCheckCommand(a), configPublishCommand(a), configGetCommand(a)),
 		serveCommand(a), checkCommand(a), proxiesCommand(a), workersCommand(a), availabilityCommand(a),
-		membersCommand(a), forgetCommand(a), drainCommand(a), importCommand(a), extractCommand(a),
+		trafficCommand(a), membersCommand(a), forgetCommand(a), drainCommand(a), importCommand(a), extractCommand(a),
 		cliapp.Group("upstream", "Enable or disable an upstream", upstreamCommand(a, "enable", true), upstreamCommand(a, "disable", false)),
 		cliapp.Group("routing", "Manage routing rules", routingSetCommand(a)))
 	cmd.AddCommand(updateCommands(a)...)
