@@ -35,6 +35,7 @@ func startSetupSite(t *testing.T, c *systest.Cluster, name, health string, v1 ..
 	s.runFlags = append(strings.Fields(flags.Run), "--health", health, "--health-timeout", "30s")
 	s.start("proxy", slices.Concat([]string{"proxy", "--service", name, "--listen", address, "--trusted-proxy", "127.0.0.1"}, strings.Fields(flags.Proxy)))
 	s.run("v1", v1)
+	s.MustDona("rollout watch", name, "--variant", "v1") // earlier requests would be an outage
 	systest.Until(t, name+" to serve", func() bool {
 		status, _ := systest.Get(s.url + health)
 		return status == http.StatusOK
