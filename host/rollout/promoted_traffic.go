@@ -42,7 +42,7 @@ func (c *Controller) describePromoted(tx store.ReadTx, service string, r *statev
 	case err != nil, traffic == nil:
 		return nil, err
 	}
-	return traffic.Describe(tx, continues)
+	return traffic.Describe(tx, c.o.WallClock(), continues)
 }
 
 // promotionBehind returns r's own ID, unless r only records the rollback of an earlier promotion, as

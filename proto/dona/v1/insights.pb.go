@@ -606,7 +606,7 @@ type TrafficAfterPromotion struct {
 	// host was recording has no requests.
 	Points          []*RolloutPoint  `protobuf:"bytes,5,rep,name=points,proto3" json:"points,omitempty"`
 	IntervalSeconds uint32           `protobuf:"varint,6,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // between points; starts at 1 and doubles as needed
-	All             *ComparedTraffic `protobuf:"bytes,7,opt,name=all,proto3" json:"all,omitempty"`                                                 // the sum of the points: requests, failures and latency
+	All             *ComparedTraffic `protobuf:"bytes,7,opt,name=all,proto3" json:"all,omitempty"`                                                 // requests, failures and latency; it can be two seconds ahead of the points
 	// With the compare gate: the sampled requests and symptoms of up to 16 routes, first those that
 	// failed most. One with few visitors has a hash as its path.
 	Routes        []*ComparedTraffic `protobuf:"bytes,8,rep,name=routes,proto3" json:"routes,omitempty"`

@@ -101,9 +101,9 @@ function ResultAge({ check, status }: { check: AnalysisResult; status: RolloutSt
   );
 }
 
-function Checks({ status }: { status: RolloutStatus }) {
+function Checks({ status, promoted }: { status: RolloutStatus; promoted: boolean }) {
   const checks = applicableChecks(status);
-  const wasPromoted = status.state === "STATE_PROMOTED" || failedAfterPromotion(status);
+  const wasPromoted = promoted || status.state === "STATE_PROMOTED" || failedAfterPromotion(status);
   const when = wasPromoted && !status.after_promotion ? " before the promotion" : "";
   const hasErrorRate = checks.some((check) => check.name === "built-in gate");
   const scope = hasErrorRate ? " The error rate covers one step, and counts only failures." : "";
@@ -222,7 +222,7 @@ function Report({ detail, status }: { detail: RolloutDetail; status: RolloutStat
       {detail.comparison && <RolloutComparison comparison={detail.comparison} status={status} />}
       {detail.comparison && <SecondOpinions comparison={detail.comparison} />}
       {!after && <RolloutCharts detail={detail} />}
-      <Checks status={status} />
+      <Checks status={status} promoted={Boolean(after)} />
       <Card title="Events">
         <Loaded query={events}>
           {({ entries }) =>

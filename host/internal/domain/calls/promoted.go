@@ -113,12 +113,17 @@ func (p *Promoted) End(tx store.Tx, wall time.Time, showRecovery bool) error {
 }
 
 // Describe converts the record for the API. continues means that the old version is still kept.
-func (p *Promoted) Describe(tx store.ReadTx, continues bool) (*donav1.TrafficAfterPromotion, error) {
+func (p *Promoted) Describe(tx store.ReadTx, wall time.Time, continues bool) (*donav1.TrafficAfterPromotion, error) {
 	s := p.stored.Series
 	described := &donav1.TrafficAfterPromotion{
 		PromotedUnixMs: p.stored.PromotedUnixMs, UntilUnixMs: max(1000*s.NextSecond, p.stored.PromotedUnixMs), Continues: continues,
 		StableVariant: p.stored.Replaced, Points: Points(withIdlePoints(s), p.stored.Variant, p.stored.Replaced),
 		IntervalSeconds: s.IntervalSeconds, Routes: p.stored.Routes,
+	}
+	if continues { // the totals must include the newest seconds, as the routes do
+		if err := p.Extend(tx, wall, 0); err != nil {
+			return nil, err
+		}
 	}
 	var canary, stable []*statev1.Histogram
 	for _, point := range s.Points {
