@@ -55,6 +55,9 @@ var (
 	descReplayed    = describe("replays_total", "Requests resent because a pooled connection had closed.")
 	descEjected     = describe("ejected_proxies", "Ejections and bans in force.")
 	descEjections   = describe("ejections_total", "Ejections and bans, including extensions.")
+	descEvicted     = describe("bans_evicted_total", "Site bans removed early because their table was full.")
+	descHandshakes  = describe("tls_handshake_errors_total", "Failed TLS handshakes with clients.")
+	descExpiry      = describe("listener_certificate_expiry_timestamp_seconds", "When the TLS listener's certificate expires.")
 	descLogDropped  = describe("access_log_dropped_total", "Access log entries lost.")
 	descDirect      = describe("direct_total", "Requests forwarded without a proxy.")
 	descReused      = describe("reused_connections_total", "Requests sent on a pooled connection.")
@@ -69,7 +72,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (m metrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descReplayed, descEjected, descEjections, descLogDropped, descDirect, descReused, descPanics, descBytes, descAllBytes, descReported, descDropped, descSessions, descRefused} {
+	for _, d := range []*prometheus.Desc{descConnections, descTunnels, descWaiting, descInUse, descProxies, descSnapshot, descState, descRequests, descAnswers, descRetried, descReplayed, descEjected, descEjections, descEvicted, descHandshakes, descExpiry, descLogDropped, descDirect, descReused, descPanics, descBytes, descAllBytes, descReported, descDropped, descSessions, descRefused} {
 		to <- d
 	}
 }
@@ -113,6 +116,11 @@ func (m metrics) Collect(to chan<- prometheus.Metric) {
 	counter(descReplayed, float64(s.Replayed.Load()))
 	gauge(descEjected, float64(m.server.Ejected()))
 	counter(descEjections, float64(s.Ejections.Load()))
+	counter(descEvicted, float64(m.server.EvictedBans()))
+	counter(descHandshakes, float64(s.HandshakeErrors.Load()))
+	if m.certificate != nil {
+		gauge(descExpiry, float64(m.certificate.Leaf().NotAfter.Unix()))
+	}
 	counter(descLogDropped, float64(m.access.Dropped()))
 	counter(descDirect, float64(s.Direct.Load()))
 	counter(descReused, float64(s.Reused.Load()))

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/cmd/internal/startup"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/accesslog"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/clients"
@@ -47,6 +48,8 @@ type gateway struct {
 	clients  *clients.Set   // nil = nobody is asked
 	access   *accesslog.Log // may be nil
 
+	certificate *certfile.Certificate // of the HTTP listener; nil = plaintext
+
 	door    *door
 	socks   *door        // may be nil
 	admin   net.Listener // may be nil
@@ -73,6 +76,12 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 		for _, name := range g.clients.Padded() {
 			log.Warn("password begins or ends with whitespace, which is part of it", "client", name)
 		}
+	}
+	if s.Sessions && g.clients == nil {
+		log.Info("browsers cannot use sessions: they send a username only after a 407, which requires gateway.clients")
+	}
+	if err := g.loadCertificate(); err != nil {
+		return nil, err
 	}
 	dialer := &upstream.Dialer{Allow: s.AllowUpstream, KeepAlive: -1, DialTimeout: s.DialTimeout, HandshakeTimeout: s.HandshakeTimeout}
 	if s.UpstreamCA != "" {
@@ -117,7 +126,7 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 	}
 	o := forward.Options{
 		Routes: routes{g.worker}, Dialer: dialer, Limits: s.Limits, Log: log, Ejection: s.Ejection, Sessions: s.Sessions,
-		Report: g.worker.Report, MarkRequests: true,
+		Report: g.worker.Report, MarkRequests: true, BanScope: s.BanScope, Address: routes{g.worker}.address,
 	}
 	if s.AccessLog != "" {
 		if g.access, err = accesslog.Open(s.AccessLog, log); err != nil {
@@ -217,6 +226,9 @@ func (g *gateway) run(ctx context.Context) error {
 	fatal := make(chan error, 1)
 	work.Go(func() { fatal <- g.worker.Run(session) })
 	work.Go(func() { g.reload(session) })
+	if g.certificate != nil {
+		work.Go(func() { g.certificate.Watch(session, g.log) })
+	}
 	served := make(chan error, 1)
 	work.Go(func() { served <- g.serve(session) })
 	registry := prometheus.NewRegistry()

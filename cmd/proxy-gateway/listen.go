@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/cmd/internal/socket"
+	"github.com/dodona-project/dodona/cmd/internal/startup"
 )
 
 // door is the address for clients. Nobody listens there until it is opened: a client
@@ -88,6 +91,26 @@ func listen(address string) (net.Listener, error) {
 	return socket.Listener(l), nil
 }
 
+// loadCertificate reads the HTTP listener's certificate, if it has one.
+func (g *gateway) loadCertificate() (err error) {
+	s := g.settings
+	if s.TLSCert == "" {
+		return nil
+	}
+	if g.certificate, err = certfile.Load(s.TLSCert, s.TLSKey); err != nil {
+		return fmt.Errorf("cannot load the listener's certificate %s with the key %s: %w", s.TLSCert, s.TLSKey, err)
+	}
+	g.certificate.KeepValid = true
+	if err := certfile.CheckDates(g.certificate.Leaf()); err != nil {
+		g.log.Warn("clients will reject the listener's certificate", "file", s.TLSCert, "error", err)
+	}
+	host, _, _ := net.SplitHostPort(s.SOCKSListen)
+	if s.SOCKSListen != "" && !startup.Loopback(host) && len(s.Clients) > 0 {
+		g.log.Warn("the SOCKS5 listener has no TLS, so its clients send their passwords in clear text", "socks", s.SOCKSListen)
+	}
+	return nil
+}
+
 // awaitProxies waits for a snapshot that can forward requests, and reports false if ctx ends
 // first. A restarted gateway's first snapshot is empty until its peers have given up proxies.
 // After assignWait, a 503 with the reason is more useful than a refused connection.
@@ -135,8 +158,15 @@ func (g *gateway) serve(ctx context.Context) error {
 	} else {
 		close(served)
 	}
-	log.Info("listening", "control_plane", g.settings.ControlPlane, "worker", g.settings.WorkerID)
-	if err := g.server.Serve(l); err != nil {
+	log = log.With("control_plane", g.settings.ControlPlane, "worker", g.settings.WorkerID)
+	if g.certificate == nil {
+		log.Info("listening")
+		err = g.server.Serve(l)
+	} else {
+		log.Info("listening", "tls", true)
+		err = g.server.ServeTLS(l, g.certificate.Get)
+	}
+	if err != nil {
 		return err
 	}
 	return <-served

@@ -64,6 +64,10 @@ func TestSettings(t *testing.T) {
 		want       string
 	}{
 		{"no address", plain, id[2:], nil, startup.ExitUsage, "-control-plane is required; pass the flag or set PROXY_POOL_CONTROL_PLANE_ADDRESS"},
+		{"an unknown ban scope", plain, append(id[:8:8], "-ban-scope", "host"), nil, startup.ExitUsage, `-ban-scope must be site or routing, got "host"`},
+		{"a certificate without a key", plain, append(id[:8:8], "-tls-cert", "c.pem"), nil, startup.ExitUsage, "must be used together"},
+		{"empty TLS settings", plain + "gateway: {tls: }", id, nil, startup.ExitConfig, "gateway.tls"},
+		{"empty TLS file names", plain + `gateway: {tls: {cert: "", key: ""}}`, id, nil, startup.ExitConfig, "gateway.tls"},
 		{"nothing at all", "", nil, nil, startup.ExitUsage, "-control-plane is required"},
 		{"no worker, and no TLS", "", id[:4], nil, startup.ExitConfig, "controlPlane.gatewayTLS"},
 		{"an id that is none", plain, []string{"-control-plane", "127.0.0.1:1", "-cluster-id", "prod", "-worker-id", "w:1", "-instance-id", "i"}, nil, startup.ExitUsage, `-worker-id must be 1 to 128 characters from A-Z, a-z, 0-9 and ._-, beginning with a letter or digit, got "w:1"`},
@@ -103,7 +107,7 @@ func TestSettings(t *testing.T) {
 			}
 			if c.name == "many errors" {
 				for _, want := range []string{
-					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: accessLog, anybody, clients, ejection, limits, listen, retries, sessions, socksListen, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
+					"g.yaml:3:3: gateway.lissten: is not a setting (allowed: accessLog, anybody, banScope, clients, ejection, limits, listen, retries, sessions, socksListen, tls, upstreams)", "g.yaml:4:18: gateway.limits.idle: is \"soon\"",
 					":4:24: gateway.limits.idle: is specified twice", "gateway.limits.waiting: is \"0\" (allowed: 1 to ", "gateway.clients[0].passwordFile: is required",
 					"gateway.clients[1].name: must be 1 to 128 bytes without a colon, got \"b:c\"", "gateway.upstreams.allow[0]: is \"private\" (allowed: loopback", ":7:1: nothing: is not a setting",
 				} {

@@ -45,6 +45,14 @@ func (r routes) Current(id string, version uint32) bool {
 	return p != nil && p.CredentialVersion == version
 }
 
+// address returns a proxy's host:port, or "" if it has left the snapshot.
+func (r routes) address(id string) string {
+	if p := r.worker.View().Proxy(id); p != nil {
+		return p.Via.Address()
+	}
+	return ""
+}
+
 // lease is a worker's lease as the data path knows it.
 type lease struct{ worker.Lease }
 

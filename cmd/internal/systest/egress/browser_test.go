@@ -48,7 +48,8 @@ func (p *pool) startBrowser(path, password string) *browser {
 	home, err := os.MkdirTemp(p.Path(), "b") // short, because it holds a Unix socket
 	systest.Must(p.t, err)
 	spki := sha256.Sum256(p.siteCert.Leaf.RawSubjectPublicKeyInfo)
-	pac := fmt.Appendf(nil, `function FindProxyForURL(url, host) { return "PROXY %s; PROXY %s"; }`, p.gateways[0].listen, p.gateways[1].listen)
+	kind := map[string]string{"http": "PROXY", "https": "HTTPS"}[p.gateways[0].scheme]
+	pac := fmt.Appendf(nil, `function FindProxyForURL(url, host) { return "%[1]s %[2]s; %[1]s %[3]s"; }`, kind, p.gateways[0].listen, p.gateways[1].listen)
 	cmd := exec.Command(path, "--headless", "--no-sandbox", "--no-first-run", "--remote-debugging-pipe",
 		"--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update",
 		"--disable-sync", "--disable-extensions", "--disable-breakpad", "--disable-dev-shm-usage",

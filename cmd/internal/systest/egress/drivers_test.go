@@ -145,7 +145,7 @@ type curlClient struct{ *pool }
 func (curlClient) name() string { return "curl" }
 
 func (c curlClient) send(ctx context.Context, gateway *url.URL, req request) (r response) {
-	args := []string{"-sS", "-i", "-m", "30", "--cacert", c.siteCert.file, "-x", gateway.String(), "-X", req.method, req.url()}
+	args := []string{"-sS", "-i", "-m", "30", "--cacert", c.siteCert.file, "--proxy-cacert", c.siteCert.file, "-x", gateway.String(), "-X", req.method, req.url()}
 	if req.body != "" {
 		args = append(args, "--data-binary", "@-", "-H", "Content-Type: text/plain")
 	}

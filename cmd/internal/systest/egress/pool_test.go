@@ -54,11 +54,16 @@ type pool struct {
 type gateway struct {
 	*systest.Process
 	id, listen, admin string
+	scheme            string
 	instances         []*systest.Process // one for each start
 }
 
 // startPool starts everything and waits until the gateways serve every upstream.
-func startPool(t *testing.T) *pool {
+func startPool(t *testing.T) *pool { return startPoolAt(t, "http") }
+
+// startPoolAt is startPool with the scheme of the gateways' URLs. With https, the gateways
+// present the sites' certificate, which the clients trust.
+func startPoolAt(t *testing.T, scheme string) *pool {
 	t.Helper()
 	host := systest.NewHost(t)
 	p := &pool{System: host.System, t: t, host: host, proxyPassword: rand.Text()}
@@ -90,14 +95,18 @@ plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}
 		"-checker-id", "checker-1", "-instance-id", "checker-1-a", "-config", p.Path("checker.yaml"))
 
 	p.Write("login", clientPassword+"\n")
+	listenerTLS := ""
+	if scheme == "https" {
+		listenerTLS = "  tls: {cert: site.pem, key: site.key}\n"
+	}
 	p.Write("gateway.yaml", `controlPlane: {tls: {mode: disabled}}
 gateway:
   clients: [{name: `+clientName+`, passwordFile: login}]
   upstreams: {allow: [loopback], ca: proxy.pem}
   limits: {drain: 2s}
-`)
+`+listenerTLS)
 	for i := range p.gateways {
-		p.gateways[i] = &gateway{id: fmt.Sprint("gateway-", i+1), listen: p.Address(), admin: p.Address()}
+		p.gateways[i] = &gateway{id: fmt.Sprint("gateway-", i+1), scheme: scheme, listen: p.Address(), admin: p.Address()}
 		p.launch(p.gateways[i])
 	}
 	p.awaitHealthy()
@@ -135,7 +144,7 @@ func (p *pool) launch(g *gateway) {
 
 // url returns the gateway's proxy URL, which has no login if the password is empty.
 func (g *gateway) url(password string) *url.URL {
-	u := &url.URL{Scheme: "http", Host: g.listen}
+	u := &url.URL{Scheme: g.scheme, Host: g.listen}
 	if password != "" {
 		u.User = url.UserPassword(clientName, password)
 	}

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"strconv"
-	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/wire"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -216,19 +215,9 @@ func (c *client) answer(r *refusal) bool {
 		return false
 	}
 	if last {
-		c.linger()
+		c.conn.linger()
 	}
 	return !last
-}
-
-// linger closes the writing side and reads for a while, so that the answer is not lost to
-// a reset when the client still sends.
-func (c *client) linger() {
-	if c.conn.closeWrite() != nil {
-		return
-	}
-	_ = c.conn.SetReadDeadline(time.Now().Add(lingerLimit))
-	_, _ = io.CopyN(io.Discard, c.conn.Conn, lingerBytes)
 }
 
 // isTimeout reports a limit of time that was met, a context's too.

@@ -29,13 +29,14 @@ type attempts struct {
 	failures []outlier.Failure
 	trial    outlier.Trial
 	advice   outlier.Advice
-	banned   map[string]time.Time // by this client, until when; read-only
-	unable   []string             // sorted IDs of proxies that cannot reach the target
-	detour   *outlier.Detour      // of the current pick
-	page     uint64               // a hash of the method and path
-	picky    bool                 // the current pick accepts only preferred proxies
-	next     Lease                // reserved for the next attempt
-	last     *refusal             // the response if no further attempt succeeds
+	banned   map[clientBan]time.Time // by this client, until when; read-only
+	siteBans []string                // sorted IDs of proxies that the site has banned; read-only
+	unable   []string                // sorted IDs of proxies that cannot reach the target
+	detour   *outlier.Detour         // of the current pick
+	page     uint64                  // a hash of the method and path
+	picky    bool                    // the current pick accepts only preferred proxies
+	next     Lease                   // reserved for the next attempt
+	last     *refusal                // the response if no further attempt succeeds
 
 	failedAttempt int // the count at the latest failure
 
@@ -267,6 +268,19 @@ func (c *client) evidenceTarget(w *way) target.Target {
 	return c.q.Target
 }
 
+func (s *Server) logEjection(o *worker.Outcome) {
+	s.Stats.Ejections.Add(1)
+	ban, scope := o.Verdict == controlplanev1.Outcome_VERDICT_BANNED, "gateway"
+	if ban {
+		scope = s.banScope()
+	}
+	s.Log.Warn("proxy ejected", "proxy", o.ProxyID, "routing", o.Routing, "ban", ban, "duration", o.EjectedFor, "class", o.Class, "status", o.Status,
+		"site", o.TargetHost, "address", s.Address(o.ProxyID), "scope", scope)
+	if ban {
+		s.adviseBanScope()
+	}
+}
+
 // settle ends the attempts and reports them. w is the one that succeeded, or nil.
 func (c *client) settle(w *way) {
 	result := outlier.Result{Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures, Site: c.q.Target, Page: c.page}
@@ -289,9 +303,7 @@ func (c *client) settle(w *way) {
 	failures, restored := c.s.outliers.Record(&result)
 	for _, o := range failures {
 		if o.EjectedFor > 0 {
-			c.s.Stats.Ejections.Add(1)
-			c.s.Log.Warn("proxy ejected", "proxy", o.ProxyID, "routing", o.Routing, "ban", o.Verdict == controlplanev1.Outcome_VERDICT_BANNED,
-				"duration", o.EjectedFor, "class", o.Class, "status", o.Status)
+			c.s.logEjection(&o)
 		}
 		c.report(&o)
 	}
@@ -313,7 +325,7 @@ func (c *client) settle(w *way) {
 		w.lease.Observe(o.Latency, true)
 	}
 	if result.ProxyID == c.trial.ProxyID() && (restored || w.proved) {
-		c.s.Log.Info("proxy restored", "proxy", o.ProxyID, "routing", o.Routing)
+		c.s.Log.Info("proxy restored", "proxy", o.ProxyID, "routing", o.Routing, "site", o.TargetHost, "address", c.s.Address(o.ProxyID))
 		c.s.wake()
 	}
 	if restored {

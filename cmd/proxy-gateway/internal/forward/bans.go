@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,25 +27,47 @@ const (
 	defaultClientBan = 10 * time.Minute
 	banBurst         = 20 // reports; then one a second
 	maxBanLists      = 4096
+	maxSiteReports   = 1 << 16 // in all lists
 )
+
+// The values of Options.BanScope.
+const (
+	ScopeRouting = "routing"
+	ScopeSite    = "site"
+)
+
+func (s *Server) banScope() string { return cmp.Or(s.BanScope, ScopeRouting) }
+
+func (s *Server) adviseBanScope() {
+	if s.BanScope == "" {
+		s.scopeLogged.Do(func() {
+			s.Log.Warn("this ban applies to every site of the routing; to limit bans to the site that issued them, use --ban-scope site or gateway.banScope")
+		})
+	}
+}
 
 // replacementTTL is how long a client may report the proxy that a replay has replaced.
 var replacementTTL = &controlplanev1.Stickiness{Ttl: durationpb.New(time.Minute)}
 
 // clientBans holds the proxies that clients have reported, for each client and routing.
 type clientBans struct {
-	count atomic.Int64 // of lists
-	mu    sync.RWMutex
-	lists map[sessionKey]*banList
+	count   atomic.Int64 // of lists
+	evicted atomic.Int64
+	mu      sync.RWMutex
+	lists   map[sessionKey]*banList
+	size    int // bans in all lists
 
 	// replacements maps the proxy ID that a client was given, as the session, to the proxy that
 	// carried its tunnel after a replay.
 	replacements sticky
 }
 
+// clientBan is a reported proxy. Without a site, it applies to the whole routing.
+type clientBan struct{ proxyID, site string }
+
 type banList struct {
-	until   map[string]time.Time // by proxy ID; replaced, never modified
-	expires time.Time            // the latest of them
+	until   map[clientBan]time.Time // replaced, never modified
+	expires time.Time               // the latest of them
 	limit   *rate.Limiter
 }
 
@@ -53,12 +76,30 @@ func (c *client) clientKey(routing *worker.Routing) sessionKey {
 	return sessionKey{routing: routing.Name, client: c.identity()}
 }
 
-func (c *client) hasBanned(proxyID string) bool {
-	until, ok := c.banned[proxyID]
+// banSite returns the site that a ban by this target applies to, or "" for all.
+func (s *Server) banSite(to target.Target) string {
+	if s.BanScope == ScopeSite {
+		return to.Host()
+	}
+	return ""
+}
+
+// hasReported reports whether one of the client's own reports applies to the request.
+func (c *client) hasReported(proxyID string) bool {
+	if len(c.banned) == 0 {
+		return false
+	}
+	until, ok := c.banned[clientBan{proxyID, c.s.banSite(c.q.Target)}]
 	return ok && time.Now().Before(until)
 }
 
-func (b *clientBans) of(key sessionKey) map[string]time.Time {
+// isBanned also considers the bans of the request's site.
+func (c *client) isBanned(proxyID string) bool {
+	_, found := slices.BinarySearch(c.siteBans, proxyID)
+	return found || c.hasReported(proxyID)
+}
+
+func (b *clientBans) of(key sessionKey) map[clientBan]time.Time {
 	if b.count.Load() == 0 {
 		return nil
 	}
@@ -71,12 +112,12 @@ func (b *clientBans) of(key sessionKey) map[string]time.Time {
 }
 
 // add bans proxies, unless the client has reached its rate limit.
-func (b *clientBans) add(key sessionKey, proxyIDs []string, duration time.Duration) bool {
+func (b *clientBans) add(key sessionKey, site string, proxyIDs []string, duration time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l, now := b.lists[key], time.Now()
 	if l == nil && len(b.lists) < maxBanLists {
-		l = &banList{until: map[string]time.Time{}, limit: rate.NewLimiter(1, banBurst)}
+		l = &banList{until: map[clientBan]time.Time{}, limit: rate.NewLimiter(1, banBurst)}
 		b.lists[key] = l
 		b.count.Add(1)
 	}
@@ -84,18 +125,47 @@ func (b *clientBans) add(key sessionKey, proxyIDs []string, duration time.Durati
 		return false
 	}
 	l.until, l.expires = maps.Clone(l.until), now.Add(max(duration, banBurst*time.Second))
-	maps.DeleteFunc(l.until, func(_ string, until time.Time) bool { return until.Before(now) })
+	b.size -= len(l.until)
+	maps.DeleteFunc(l.until, func(_ clientBan, until time.Time) bool { return until.Before(now) })
 	for _, id := range proxyIDs {
-		l.until[id] = now.Add(duration)
+		l.until[clientBan{id, site}] = now.Add(duration)
+	}
+	b.size += len(l.until)
+	if site != "" && b.size > maxSiteReports {
+		b.evict()
 	}
 	return true
+}
+
+// evict removes the eighth of the longest list that expires first.
+func (b *clientBans) evict() {
+	longest := &banList{}
+	for _, l := range b.lists {
+		if len(l.until) > len(longest.until) {
+			longest = l
+		}
+	}
+	old := longest.until
+	bans := slices.SortedFunc(maps.Keys(old), func(a, b clientBan) int { return old[a].Compare(old[b]) })
+	n := len(bans) / 8
+	longest.until = make(map[clientBan]time.Time, len(bans)-n)
+	for _, ban := range bans[n:] {
+		longest.until[ban] = old[ban]
+	}
+	b.size -= n
+	b.evicted.Add(int64(n))
 }
 
 // prune forgets the clients whose bans have expired.
 func (b *clientBans) prune() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.lists, func(_ sessionKey, l *banList) bool { return time.Now().After(l.expires) })
+	for key, l := range b.lists {
+		if time.Now().After(l.expires) {
+			b.size -= len(l.until)
+			delete(b.lists, key)
+		}
+	}
 	b.count.Store(int64(len(b.lists)))
 }
 
@@ -152,13 +222,13 @@ func (c *client) reportBan() *refusal {
 			ids[0] = b.proxyID
 		}
 	})
-	duration := cmp.Or(routing.BanDuration, defaultClientBan)
+	duration, site := cmp.Or(routing.BanDuration, defaultClientBan), strings.Clone(c.s.banSite(q.Target))
 	switch {
 	case ids[0] == "":
 		return reject(http.StatusBadRequest, "this login has no sticky proxy: "+banUsage)
 	case !slices.Contains(c.s.Routes.Proxies(routing), ids[len(ids)-1]):
 		return reject(http.StatusNotFound, "the proxy is not in the routing for this URL")
-	case !c.s.bans.add(key, ids, duration):
+	case !c.s.bans.add(key, site, ids, duration):
 		return reject(http.StatusTooManyRequests, "too many ban reports")
 	}
 	c.withBinding(routing, func(b *binding, _ bool) {
@@ -167,9 +237,15 @@ func (c *client) reportBan() *refusal {
 		}
 	})
 	c.proxyID = ids[len(ids)-1]
-	c.reportClientBan(q.Target.Host(), ids, duration)
-	c.s.Log.Info("client reported a ban", "client", key.client, "routing", routing.Name, "proxy", c.proxyID, "duration", duration)
-	return &refusal{status: http.StatusOK, why: fmt.Sprintf("this client avoids proxy %s in routing %s for %v", c.proxyID, routing.Name, duration)}
+	c.reportClientBan(strings.Clone(q.Target.Host()), ids, duration)
+	c.s.Log.Info("client reported a ban", "client", key.client, "routing", routing.Name, "proxy", c.proxyID, "duration", duration,
+		"site", q.Target.Host(), "address", c.s.Address(c.proxyID), "scope", c.s.banScope())
+	c.s.adviseBanScope()
+	why := fmt.Sprintf("this client avoids proxy %s in routing %s for %v", c.proxyID, routing.Name, duration)
+	if site != "" {
+		why += ", only for " + site
+	}
+	return &refusal{status: http.StatusOK, why: why}
 }
 
 // reportClientBan passes a client's report on to the hosts.
@@ -179,6 +255,7 @@ func (c *client) reportClientBan(site string, proxyIDs []string, duration time.D
 	}
 	o := c.withoutAttempt()
 	o.Verdict, o.EjectedFor, o.TargetHost, o.ClientBan = controlplanev1.Outcome_VERDICT_BANNED, duration, site, true
+	o.SiteBan = c.s.BanScope == ScopeSite
 	for _, o.ProxyID = range proxyIDs {
 		c.report(&o)
 	}

@@ -230,6 +230,19 @@ func (c *client) attend() (stop func()) {
 	case c.q.Length > 0:
 		need = max(c.q.Length-have, 0)
 	}
+	if secure := c.conn.secure; secure != nil && need > 0 {
+		var inSocket int64
+		gone := func(fd int) bool {
+			left := hungUp(fd)
+			inSocket = unread(fd)
+			return left
+		}
+		return c.watch(attendAfter, gone, func() {
+			if !secure.hasSent(need, inSocket) {
+				c.close()
+			}
+		})
+	}
 	return c.watch(attendAfter, func(fd int) bool { return broken(fd) || need > 0 && hungUp(fd) && unread(fd) < need }, c.close)
 }
 

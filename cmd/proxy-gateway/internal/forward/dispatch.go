@@ -35,11 +35,15 @@ func (c *client) run() {
 	}()
 	defer c.s.survive()
 	switch {
+	case !c.handshake():
 	case c.excess:
 		c.refuseConnection()
 	case c.socks:
 		c.serveSOCKS()
 	default:
 		c.serve()
+		if c.conn.secure != nil && !c.handed.Load() {
+			_ = c.conn.closeWrite()
+		}
 	}
 }

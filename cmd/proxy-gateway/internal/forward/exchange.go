@@ -133,7 +133,7 @@ func (c *client) exchange() bool {
 		c.conn.reset()
 		return false
 	case last.close:
-		c.linger()
+		c.conn.linger()
 		return false
 	}
 	return true

@@ -134,7 +134,10 @@ type Options struct {
 	// then reported in the same outcome.
 	MarkRequests bool
 
+	Address func(proxyID string) string // for the log; may be nil
+
 	Ejection outlier.Config
+	BanScope string                 // ScopeSite or ScopeRouting; empty = ScopeRouting, with advice in the log
 	Sessions bool                   // accept usernames of the form NAME-session-ID
 	Access   func(*accesslog.Entry) // must not block; nil = no access log
 }
@@ -153,7 +156,7 @@ type Server struct {
 
 	serverFirst [1 << 16]atomic.Bool // by target port: its clients wait for the server to speak
 
-	capacityLogged sync.Once
+	capacityLogged, scopeLogged sync.Once
 
 	handoff chan *client // to a spare goroutine
 	spare   atomic.Int32
@@ -176,7 +179,11 @@ func New(o Options) *Server {
 	s.end, s.kill = context.WithCancel(context.Background())
 	s.idle.init(o.Limits.IdlePerProxy, o.Limits.IdleUpstream, o.Routes.Current)
 	s.bans.lists = map[sessionKey]*banList{}
+	o.Ejection.BanBySite = o.BanScope == ScopeSite
 	s.outliers = outlier.New(o.Ejection, o.Routes.Proxies)
+	if s.Address == nil {
+		s.Address = func(string) string { return "" }
+	}
 	if s.Report == nil {
 		s.Report = func(worker.Outcome) {}
 	}
@@ -185,6 +192,9 @@ func New(o Options) *Server {
 
 // Ejected counts the ejections and bans in force.
 func (s *Server) Ejected() int64 { return s.outliers.Ejected() }
+
+// EvictedBans counts the bans that were removed because their table was full.
+func (s *Server) EvictedBans() int64 { return s.outliers.Evicted() + s.bans.evicted.Load() }
 
 // Serve takes connections until the listener is closed. It is fastest with a
 // socket.Listener.
@@ -384,5 +394,6 @@ type Stats struct {
 	Own         [600]atomic.Int64 // by status: answers that are the gateway's own
 	Up, Down    atomic.Int64      // bytes of tunnels, from clients and to them
 
+	HandshakeErrors    atomic.Int64 // of clients, on a TLS listener
 	BytesUp, BytesDown atomic.Int64 // of finished requests and tunnels, as in the access log
 }

@@ -39,6 +39,9 @@ const (
 	maxEarlyCloses = 3
 )
 
+// maxBuckets limits the empty buckets, because a crawl through tunnels has one for each site.
+const maxBuckets = 8192
+
 // bucket holds the connections of one place, and what is known about its peer.
 type bucket struct {
 	list   []resting
@@ -68,6 +71,9 @@ func (p *idle) take(at place, replayable bool, now time.Time) *stream {
 		}
 		last, proven := b.list[len(b.list)-1], b.proven
 		p.drop(at, b, len(b.list)-1)
+		if len(b.list) == 0 && len(p.conns) > maxBuckets {
+			delete(p.conns, at)
+		}
 		p.mu.Unlock()
 		age := now.Sub(last.since)
 		open := replayable || proven || age >= closeGrace || last.staysQuiet(last.since.Add(closeGrace))
@@ -152,7 +158,8 @@ func (p *idle) remove(which func(place, resting) bool) {
 				left = append(left, r)
 			}
 		}
-		if p.drop(at, b, len(left)); len(left) == 0 && time.Since(b.used) >= p.keep {
+		p.drop(at, b, len(left))
+		if len(left) == 0 && (time.Since(b.used) >= p.keep || len(p.conns) > maxBuckets) {
 			delete(p.conns, at)
 		}
 	}

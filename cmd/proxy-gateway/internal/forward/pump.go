@@ -173,6 +173,8 @@ func (p *pump) end(writing bool, err error) {
 	if !writing && errors.Is(err, io.EOF) {
 		if err = nil; p.t.halfClose() {
 			writing, err = true, p.to.closeWrite()
+		} else if p.to.secure != nil {
+			_ = p.to.closeWrite() // without close_notify, the data would look truncated
 		}
 	}
 	p.t.ended(writing == (p == &p.t.up), err)

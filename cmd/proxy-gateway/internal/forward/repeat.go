@@ -20,7 +20,7 @@ func (c *client) repeatTried() Lease {
 	}
 	for i, f := range c.failures {
 		ejected, banned := c.s.outliers.Excluded(c.routing, f.ProxyID)
-		excluded := ejected || banned || c.hasBanned(f.ProxyID)
+		excluded := ejected || banned || c.isBanned(f.ProxyID)
 		if excluded || !mayDependOnExit(f) {
 			continue
 		}

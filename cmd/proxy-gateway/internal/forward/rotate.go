@@ -15,7 +15,11 @@ import (
 func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	first, retryable := c.count == 0, c.replayable || c.q.Connect
 	if first && c.trial.ProxyID() == "" {
-		if c.trial = c.s.outliers.Trial(routing, c.kind(), retryable, c.hasBanned); c.trial.ProxyID() != "" {
+		c.trial = c.s.outliers.Trial(routing, c.kind(), retryable, c.isBanned)
+		if c.trial.ProxyID() == "" {
+			c.trial = c.s.outliers.SiteTrial(routing, c.q.Target, c.kind(), retryable, c.hasReported)
+		}
+		if c.trial.ProxyID() != "" {
 			if lease, _ := c.s.Routes.PickProxy(routing, c.trial.ProxyID()); lease != nil {
 				c.s.outliers.Advise(&c.advice, routing, c.kind(), outlier.Retry, retryable)
 				return lease, 0
@@ -32,7 +36,7 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 		}
 	}
 	var lease Lease
-	full, excludes := false, len(c.advice.Avoid)+len(c.banned)+len(c.unable) > 0
+	full, excludes := false, len(c.advice.Avoid)+len(c.banned)+len(c.siteBans)+len(c.unable) > 0
 	if c.accept == nil && (excludes || c.advice.Selective()) {
 		c.accept = c.accepts
 	}
@@ -95,7 +99,7 @@ func (c *client) nextAttempt() outlier.Attempt {
 func (c *client) accepts(proxyID string) bool {
 	_, unable := slices.BinarySearch(c.unable, proxyID)
 	switch {
-	case unable, c.advice.Avoid[proxyID], c.hasBanned(proxyID):
+	case unable, c.advice.Avoid[proxyID], c.isBanned(proxyID):
 		return false
 	case c.picky && !c.s.outliers.Prefers(&c.advice, proxyID):
 		return false

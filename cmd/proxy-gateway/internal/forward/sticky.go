@@ -126,7 +126,7 @@ func (c *client) bound(routing *worker.Routing) (bound bool) {
 
 // choose picks the request's sticky proxy, or the next one in rotation.
 func (c *client) choose(routing *worker.Routing) (lease Lease, why shortage) {
-	c.banned = c.s.bans.of(c.clientKey(routing))
+	c.banned, c.siteBans = c.s.bans.of(c.clientKey(routing)), c.s.outliers.SiteBans(routing, c.q.Target)
 	if !c.withBinding(routing, func(b *binding, strict bool) { lease, why = c.chooseSticky(routing, b, strict) }) {
 		return c.rotate(routing)
 	}
@@ -141,7 +141,7 @@ func (c *client) chooseSticky(routing *worker.Routing, b *binding, strict bool) 
 	}
 	if b != nil {
 		ejected, banned := c.s.outliers.Excluded(routing, b.proxyID)
-		banned = banned || c.hasBanned(b.proxyID)
+		banned = banned || c.isBanned(b.proxyID)
 		failed := slices.Contains(c.tried, b.proxyID)
 		gone := !failed && (ejected || banned && !strict)
 		if !gone && !failed {

@@ -21,8 +21,9 @@ import (
 // and one writes at a time; abort and Close are for any.
 type stream struct {
 	net.Conn
-	plain *socket.Conn // Conn itself, if the event loops drive it directly
-	tcp   tcpConn      // what carries Conn, if that is TCP
+	plain  *socket.Conn // Conn itself, if the event loops drive it directly
+	secure *secureConn  // Conn itself, if it is a client's TLS connection
+	tcp    tcpConn      // what carries Conn, if that is TCP
 
 	limit time.Duration // of each read, or of all of them together
 	whole bool          // all together, from the first one that waits
@@ -37,6 +38,7 @@ type stream struct {
 func newStream(conn net.Conn, write time.Duration) *stream {
 	s := &stream{Conn: conn, writeLimit: write}
 	s.plain, _ = conn.(*socket.Conn)
+	s.secure, _ = conn.(*secureConn)
 	s.tcp = carrier(conn)
 	return s
 }
@@ -54,6 +56,8 @@ func carrier(conn net.Conn) tcpConn {
 		return c
 	case *tls.Conn:
 		return carrier(c.NetConn())
+	case *secureConn:
+		return carrier(c.below.Conn)
 	case *upstream.Early:
 		return carrier(c.Conn)
 	}
@@ -135,6 +139,16 @@ func (s *stream) closeWrite() error {
 		return half.CloseWrite()
 	}
 	return s.Conn.Close()
+}
+
+// linger closes the writing side and reads for a while, so that the answer is not lost to
+// a reset when the client still sends.
+func (s *stream) linger() {
+	if s.closeWrite() != nil {
+		return
+	}
+	_ = s.SetReadDeadline(time.Now().Add(lingerLimit))
+	_, _ = io.CopyN(io.Discard, s.Conn, lingerBytes)
 }
 
 // reset closes so that the other side does not take it for an end.

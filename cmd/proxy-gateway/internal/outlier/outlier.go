@@ -28,6 +28,8 @@ type Config struct {
 	MaxDuration time.Duration // 5 min, or Duration if that is longer
 	MaxPercent  float64       // of a routing's proxies: 100; negative disables ejection
 
+	BanBySite bool // a ban applies to the target's host name, not to the whole routing
+
 	Now func() time.Time // nil = time.Now
 }
 
@@ -38,10 +40,13 @@ type Detector struct {
 
 	tracking atomic.Bool  // a table is not empty, or the last request had a failure
 	out      atomic.Int64 // ejections and bans in force
-	marks    sync.Map     // proxy ID → *standing
+	siteBans atomic.Int64 // those of them that apply to one site
+	evicted  atomic.Int64
+	marks    sync.Map // proxy ID → *standing
 
 	mu          sync.Mutex
 	records     map[key]*record
+	sites       map[siteKey]*site
 	unconfirmed map[place][]*suspect
 	suspects    int // in unconfirmed
 	detours     map[place]*Detour
@@ -51,8 +56,9 @@ type Detector struct {
 	pruned      time.Time
 }
 
-// key identifies a ban or, without a routing, a proxy's overall health.
-type key struct{ proxyID, routing string }
+// key identifies a ban or, without a routing, a proxy's overall health. A ban without a site
+// applies to the whole routing.
+type key struct{ proxyID, routing, site string }
 
 type record struct {
 	version   uint32    // of the credential
@@ -91,7 +97,7 @@ func New(c Config, members func(*worker.Routing) []string) *Detector {
 	return &Detector{
 		config: c, members: members,
 		records: map[key]*record{}, rotations: map[string]*rotation{},
-		unconfirmed: map[place][]*suspect{}, detours: map[place]*Detour{},
+		unconfirmed: map[place][]*suspect{}, detours: map[place]*Detour{}, sites: map[siteKey]*site{},
 	}
 }
 
@@ -109,7 +115,7 @@ func (d *Detector) Excluded(routing *worker.Routing, proxyID string) (ejected, b
 		r := d.records[k]
 		return r != nil && r.out && !r.onTrial && len(d.rotation(routing).avoid) > 0
 	}
-	return out(key{proxyID, ""}), out(key{proxyID, routing.Name})
+	return out(key{proxyID: proxyID}), out(key{proxyID: proxyID, routing: routing.Name})
 }
 
 // Trial permits one request through an excluded proxy. The zero value is no permit.
@@ -143,15 +149,10 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool, ski
 	now := d.config.Now()
 	for _, k := range rot.out {
 		r := d.records[k]
-		overdue := now.Sub(r.until)
-		if overdue < 0 {
+		if now.Before(r.until) {
 			break
 		}
-		late := d.config.Duration
-		if r.inTunnel && kind == Plain { // a web server would pass
-			late = d.config.MaxDuration
-		}
-		if !r.onTrial && !skip(k.proxyID) && (retryable && kind == r.kind || overdue >= late) {
+		if d.ripe(r, kind, retryable, now) && !skip(k.proxyID) {
 			if r.onTrial, rot.skip = true, trialSpacing-1; rot.traffic[kind].debt > waryDebt {
 				rot.skip *= 3 // untried proxies are the better prospects
 			}
@@ -164,13 +165,35 @@ func (d *Detector) Trial(routing *worker.Routing, kind Kind, retryable bool, ski
 	return Trial{}
 }
 
+// ripe reports whether a request qualifies as the trial of an exclusion.
+func (d *Detector) ripe(r *record, kind Kind, retryable bool, now time.Time) bool {
+	var wait time.Duration
+	switch {
+	case retryable && kind == r.kind:
+	case r.inTunnel && kind == Plain: // a web server would pass
+		wait = d.config.MaxDuration
+	default:
+		wait = d.config.Duration
+	}
+	return !r.onTrial && now.Sub(r.until) >= wait
+}
+
+// postponeTrials sets the number of requests until the next trial of the same scope as k.
+func (d *Detector) postponeTrials(routing *worker.Routing, k key, requests int) {
+	if k.site == "" {
+		d.entry(routing).skip = requests
+	} else if s := d.sites[k.ofSite()]; s != nil {
+		s.skip = requests
+	}
+}
+
 // Retain forgets proxies that left the snapshot or have a new credential.
 func (d *Detector) Retain(current func(proxyID string, version uint32) bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for k, r := range d.records {
 		if !current(k.proxyID, r.version) {
-			d.setOut(r, false)
+			d.setOut(k, r, false)
 			delete(d.records, k)
 		}
 	}
@@ -200,7 +223,7 @@ func (d *Detector) rotation(routing *worker.Routing) *rotation {
 	members := d.members(routing)
 	rot.routing, rot.members, rot.ejected, rot.avoid, rot.out = routing, len(members), 0, map[string]bool{}, nil
 	for _, id := range members {
-		for _, k := range [...]key{{id, ""}, {id, routing.Name}} {
+		for _, k := range [...]key{{proxyID: id}, {proxyID: id, routing: routing.Name}} {
 			if r := d.records[k]; r != nil && r.out {
 				rot.avoid[id], rot.out = true, append(rot.out, k)
 				if k.routing == "" {
@@ -217,7 +240,7 @@ func (d *Detector) rotation(routing *worker.Routing) *rotation {
 	return rot
 }
 
-func (d *Detector) setOut(r *record, out bool) {
+func (d *Detector) setOut(k key, r *record, out bool) {
 	switch {
 	case out && !r.out:
 		d.out.Add(1)
@@ -225,7 +248,14 @@ func (d *Detector) setOut(r *record, out bool) {
 		d.out.Add(-1)
 	}
 	r.out, r.onTrial, r.streak = out, false, [2]int{}
-	d.invalidate()
+	switch {
+	case k.site == "":
+		d.invalidate()
+	case out:
+		d.indexSiteBan(k)
+	default:
+		d.removeSiteBan(k)
+	}
 }
 
 func (d *Detector) invalidate() {

@@ -2,7 +2,6 @@ package outlier
 
 import (
 	"cmp"
-	"maps"
 	"time"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
@@ -78,6 +77,7 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 	}
 	for _, f := range res.Failures {
 		f.Verdict, f.lost = controlplanev1.Outcome_VERDICT_INCONCLUSIVE, res.ProxyID == ""
+		f.SiteBan = f.Cause == Ban && d.config.BanBySite
 		confirmed := f.Cause == Proxy || res.ProxyID != "" && res.Target == f.Target
 		switch {
 		case f.Cause == Unrelated:
@@ -89,7 +89,7 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 			}
 		case f.key() == res.Trial.key:
 			if f.lost {
-				d.entry(res.Routing).skip = failureCost + lossCost
+				d.postponeTrials(res.Routing, f.key(), failureCost+lossCost)
 			}
 			d.exclude(res.Routing, &f, res.Kind, now)
 		case confirmed:
@@ -123,8 +123,11 @@ func (d *Detector) Record(res *Result) (failures []worker.Outcome, restored bool
 }
 
 func (f *Failure) key() key {
-	if f.Cause == Ban {
-		return key{f.ProxyID, f.Routing}
+	switch {
+	case f.SiteBan:
+		return key{f.ProxyID, f.Routing, f.TargetHost}
+	case f.Cause == Ban:
+		return key{proxyID: f.ProxyID, routing: f.Routing}
 	}
 	return key{proxyID: f.ProxyID}
 }
@@ -192,7 +195,7 @@ func (d *Detector) exclude(routing *worker.Routing, f *Failure, kind Kind, now t
 		f.Verdict, f.EjectedFor = controlplanev1.Outcome_VERDICT_BANNED, cmp.Or(routing.BanDuration, r.backoff)
 	}
 	r.kind, r.until = kind, now.Add(f.EjectedFor)
-	d.setOut(r, true)
+	d.setOut(f.key(), r, true)
 }
 
 // endTrial restores a proxy that passed its trial, or reschedules an inconclusive one.
@@ -203,9 +206,9 @@ func (d *Detector) endTrial(res *Result, now time.Time) (restored bool) {
 	}
 	passed := res.ProxyID == res.Trial.ProxyID() && res.refutes(r)
 	r.updated, r.until = now, now.Add(d.config.Duration)
-	d.setOut(r, !passed)
+	d.setOut(res.Trial.key, r, !passed)
 	if passed {
-		d.rotation(res.Routing).skip = 0
+		d.postponeTrials(res.Routing, res.Trial.key, 0)
 	}
 	return passed && res.Trial.key.routing == ""
 }
@@ -225,7 +228,12 @@ func (d *Detector) prune(now time.Time) {
 			d.dropDetour(at)
 		}
 	}
-	maps.DeleteFunc(d.records, func(_ key, r *record) bool {
-		return !r.out && r.streak == [2]int{} && now.Sub(r.updated) > d.config.MaxDuration
-	})
+	for k, r := range d.records {
+		switch {
+		case k.site != "" && now.Sub(r.until) > d.config.MaxDuration: // the site may never be requested again
+			d.setOut(k, r, false)
+		case !r.out && r.streak == [2]int{} && now.Sub(r.updated) > d.config.MaxDuration:
+			delete(d.records, k)
+		}
+	}
 }

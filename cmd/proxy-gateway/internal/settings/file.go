@@ -38,7 +38,7 @@ func readFile(name string, dev bool) (*file, error) {
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
 		"gateway": func(v strict.Value) {
-			v.NotEmpty("clients")
+			v.NotEmpty("clients", "tls")
 			v.Fields(strict.Fields{
 				"listen":  func(v strict.Value) { v.String(&f.listen, nil) },
 				"anybody": func(v strict.Value) { v.Bool(&f.anybody) },
@@ -50,6 +50,8 @@ func readFile(name string, dev bool) (*file, error) {
 				"limits":      f.readLimits,
 				"retries":     f.readRetries,
 				"ejection":    f.readEjection,
+				"banScope":    f.readBanScope,
+				"tls":         func(v strict.Value) { f.readTLS(name, v) },
 				"socksListen": func(v strict.Value) { v.String(&f.SOCKSListen, nil) },
 				"sessions":    func(v strict.Value) { v.Bool(&f.Sessions) },
 				"accessLog":   func(v strict.Value) { f.readAccessLog(name, v) },

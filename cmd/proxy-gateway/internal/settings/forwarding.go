@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/dodona-project/dodona/cmd/internal/startup"
+	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/forward"
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/sdk/shared/units"
@@ -26,6 +28,9 @@ type Forwarding struct {
 	AccessLog   string // a file, or "-" for standard output
 	Sessions    bool
 	Ejection    outlier.Config
+	BanScope    string
+
+	TLSCert, TLSKey string // files for the HTTP listener; empty = plaintext
 
 	DialTimeout, HandshakeTimeout time.Duration
 }
@@ -61,11 +66,35 @@ func (f *file) readEjection(v strict.Value) {
 	}
 }
 
+var banScopes = []string{forward.ScopeRouting, forward.ScopeSite}
+
+func (f *file) readBanScope(v strict.Value) {
+	if i := v.Enum(banScopes...); i >= 0 {
+		f.BanScope = banScopes[i]
+	}
+}
+
+func (f *file) readTLS(name string, v strict.Value) {
+	v.NotEmpty("cert", "key")
+	v.Fields(strict.Fields{"cert": startup.Path(name, &f.TLSCert), "key": startup.Path(name, &f.TLSKey)}, "cert", "key")
+	if f.TLSCert == "" && f.TLSKey == "" {
+		v.Refuse("must name the files cert and key")
+	}
+}
+
 // mergeForwarding applies the flags over the file and validates the result.
 func (g *given) mergeForwarding(f *file) (err error) {
 	socks, accessLog := cmp.Or(g.SOCKSListen, f.SOCKSListen), cmp.Or(g.AccessLog, f.AccessLog)
+	flags := g.Forwarding
 	g.Forwarding = f.Forwarding
-	g.SOCKSListen, g.AccessLog = socks, accessLog
+	g.SOCKSListen, g.AccessLog, g.BanScope = socks, accessLog, cmp.Or(flags.BanScope, f.BanScope)
+	g.TLSCert, g.TLSKey = cmp.Or(flags.TLSCert, f.TLSCert), cmp.Or(flags.TLSKey, f.TLSKey)
+	switch {
+	case g.BanScope != "" && !slices.Contains(banScopes, g.BanScope):
+		return startup.Usagef("-ban-scope must be site or routing, got %.40q", g.BanScope)
+	case (g.TLSCert == "") != (g.TLSKey == ""):
+		return startup.Usagef("-tls-cert and -tls-key must be used together")
+	}
 	if g.sessions != "" {
 		if g.Sessions, err = units.Bool(g.sessions); err != nil {
 			return startup.Usagef("-sessions must be true or false, got %.40q", g.sessions)

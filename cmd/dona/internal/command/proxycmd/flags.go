@@ -21,6 +21,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/proxy"
 	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
+	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -272,7 +273,7 @@ func (f *proxyFlags) resolveTLS() (err error) {
 		return cliapp.Usagef("--upstream-spiffe cannot be combined with --upstream-tls, --upstream-ca or --upstream-server-name")
 	}
 	if f.cert != "" {
-		if f.config.Certificate, err = proxy.LoadCertificate(f.cert, f.key); err != nil {
+		if f.config.Certificate, err = certfile.Load(f.cert, f.key); err != nil {
 			return cliapp.Configf("--tls-cert and --tls-key: %v", err)
 		}
 	}

@@ -93,7 +93,7 @@ func (c *console) gatewayLine(line string) {
 				c.endpoints.SOCKSListen = strings.Trim(value, `"`)
 			}
 		}
-	case !strings.HasPrefix(entry, "INFO"):
+	case !strings.HasPrefix(entry, "INFO"), strings.HasPrefix(entry, `INFO msg="TLS certificate reloaded"`), strings.HasPrefix(entry, `INFO msg="client reported a ban"`):
 		c.out.Progress("gateway: " + entry)
 	}
 }

@@ -42,11 +42,15 @@ type Endpoints struct {
 	SOCKSListen string `json:"socks_listen,omitempty"`
 	Host        string `json:"host"`
 	Identity    string `json:"identity"`
+	TLS         bool   `json:"tls,omitempty"` // of Listen
 }
 
 // Lines is the human-readable form.
 func (e Endpoints) Lines() []string {
 	ready := "ready: http://" + e.Listen
+	if e.TLS {
+		ready = "ready: https://" + e.Listen
+	}
 	if e.SOCKSListen != "" {
 		ready += " and socks5h://" + e.SOCKSListen
 	}
@@ -75,7 +79,10 @@ func (s *Setup) Run(ctx context.Context, out Output) error {
 		return err
 	}
 	r := &runner{Setup: s, dir: dir, spawner: spawn.New(spawn.Environ(os.Environ(), dir)), console: &console{out: out}}
-	r.console.endpoints.Identity = filepath.Join(dir, "admin")
+	r.console.endpoints.Identity, r.console.endpoints.TLS = filepath.Join(dir, "admin"), s.tls
+	if s.sessionsWithoutLogin {
+		r.console.print("note: browsers send a session's username only if the proxy requires a login; for them, add --auth USER:PASSWORD")
+	}
 	defer r.spawner.Close()
 	defer r.spawner.StopAll(stopTimeout)
 	if err = r.serve(ctx); ctx.Err() == nil {

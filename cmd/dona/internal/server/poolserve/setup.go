@@ -21,6 +21,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/pool/poolconfig"
 	"github.com/dodona-project/dodona/host/pool/secret"
@@ -36,6 +37,7 @@ type Options struct {
 
 	Listen, SOCKSListen, AdminListen, Auth, AccessLog string
 	Anonymous, AllowPrivate, Sessions                 bool
+	TLSCert, TLSKey, BanScope                         string
 	Ports, BanStatuses                                []string
 	BanDuration, ProxyTimeout                         time.Duration
 	Capacity                                          uint32
@@ -66,6 +68,8 @@ type Setup struct {
 	hostArgs, gatewayArgs []string
 	secrets               []hostSecret
 	clientPassword        string
+	tls                   bool
+	sessionsWithoutLogin  bool
 	checkInterval         time.Duration
 
 	// For a check without a host.
@@ -307,6 +311,20 @@ func (s *Setup) configureGateway(o Options) (err error) {
 		}
 	}
 	gateway := withoutZeros(mapping{"listen": o.Listen, "socksListen": o.SOCKSListen, "accessLog": o.AccessLog, "sessions": o.Sessions, "anybody": o.Anonymous})
+	s.sessionsWithoutLogin = o.Sessions && o.Auth == ""
+	switch o.BanScope {
+	case "":
+	case "site", "routing":
+		gateway["banScope"] = o.BanScope
+	default:
+		return fmt.Errorf("--ban-scope must be site or routing, got %.40q", o.BanScope)
+	}
+	if o.TLSCert != "" || o.TLSKey != "" {
+		s.tls = true
+		if gateway["tls"], err = listenerTLS(o.TLSCert, o.TLSKey); err != nil {
+			return err
+		}
+	}
 	if o.Auth != "" {
 		c, err := login("--auth", o.Auth)
 		if err != nil {
@@ -348,6 +366,19 @@ func (s *Setup) configureGateway(o Options) (err error) {
 	}})
 	s.gateway = text.String()
 	return err
+}
+
+// listenerTLS validates the files of the gateway's certificate, and returns their settings.
+func listenerTLS(cert, key string) (mapping, error) {
+	if cert == "" || key == "" {
+		return nil, errors.New("--tls-cert and --tls-key must be used together")
+	}
+	if _, err := certfile.Load(cert, key); err != nil {
+		return nil, fmt.Errorf("--tls-cert and --tls-key: %w", err)
+	}
+	cert, certErr := filepath.Abs(cert)
+	key, keyErr := filepath.Abs(key)
+	return mapping{"cert": cert, "key": key}, errors.Join(certErr, keyErr)
 }
 
 // addSecret returns the reference by which the host finds a value.

@@ -28,7 +28,7 @@ func (s *Server) certificateStatuses() []autotls.Status {
 	case s.config.Certificate == nil:
 		return nil
 	}
-	leaf := s.config.Certificate.current.Load().Leaf
+	leaf := s.config.Certificate.Leaf()
 	status := autotls.Status{Domain: leaf.Subject.CommonName, Expires: leaf.NotAfter}
 	if len(leaf.DNSNames) > 0 {
 		status.Domain = strings.ToLower(leaf.DNSNames[0])

@@ -21,7 +21,7 @@ func (c *Config) tlsConfig() *tls.Config {
 	case c.ACME != nil:
 		config.GetCertificate, config.NextProtos = c.ACME.GetCertificate, append(config.NextProtos, acme.ALPNProto)
 	case c.Certificate != nil:
-		config.GetCertificate = c.Certificate.get
+		config.GetCertificate = c.Certificate.Get
 	default:
 		return nil
 	}

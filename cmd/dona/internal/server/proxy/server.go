@@ -23,6 +23,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/autotls"
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/endpoint"
+	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/cmd/internal/logqueue"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
@@ -40,12 +41,12 @@ var headerTimeout = 10 * time.Second // also limits the TLS handshake; tests ext
 type Config struct {
 	Ingress        dona.IngressConfig // the server sets Request and Rewrite
 	Targeting      Targeting
-	TrustedProxies []netip.Prefix   // peers whose forwarding headers are kept
-	Certificate    *Certificate     // nil = plaintext, unless ACME is set
-	ACME           *autotls.Manager // nil = no automatic certificates
-	Sites          string           // a file of package sitefile, which is reloaded on change; optional
-	NoVia          bool             // do not add this proxy to the Via header
-	Compress       bool             // compress text responses with zstd or gzip
+	TrustedProxies []netip.Prefix        // peers whose forwarding headers are kept
+	Certificate    *certfile.Certificate // nil = plaintext, unless ACME is set
+	ACME           *autotls.Manager      // nil = no automatic certificates
+	Sites          string                // a file of package sitefile, which is reloaded on change; optional
+	NoVia          bool                  // do not add this proxy to the Via header
+	Compress       bool                  // compress text responses with zstd or gzip
 
 	MaxConnections  int           // required
 	MaxRequests     int64         // in flight; 0 = unlimited
@@ -145,7 +146,7 @@ func (s *Server) Serve(ctx context.Context, public, admin, redirect *net.TCPList
 	l.draining, drain = context.WithCancel(running)
 	defer drain()
 	if cert := s.config.Certificate; cert != nil {
-		work.Go(func() { cert.watch(running, s.config.Log) })
+		work.Go(func() { cert.Watch(running, s.config.Log) })
 	}
 	if s.config.ACME != nil {
 		s.config.ACME.Start(running)
