@@ -24,7 +24,7 @@ func (m *Manager) RecordedPromotion(tx store.ReadTx, service string) (string, er
 // keepsWayBack accepts nil.
 func (h history) keepsWayBack(p *statev1.RecordedPromotion) bool {
 	variant, replaced := h.index(p.GetVariant()), h.index(p.GetReplaced())
-	if variant < 0 || h.Variants[variant].RolloutId != p.RolloutId || h.Variants[variant].Outcome != promoted {
+	if variant < 0 || h.Variants[variant].RolloutId != p.GetRolloutId() || h.Variants[variant].Outcome != promoted {
 		return false
 	}
 	return replaced >= 0 && h.Variants[replaced].Stage == retiring || h.Bake.GetRolloutId() == p.RolloutId

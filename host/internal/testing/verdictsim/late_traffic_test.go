@@ -53,7 +53,8 @@ func TestTrafficIsRecordedUntilTheOldVersionStops(t *testing.T) {
 		var served, failed atomic.Uint64
 		s.release.respond = func(x *exchange) {
 			fails := x.path == savePath && x.dice < 0.5
-			if x.failIf(fails); x.variant == canary {
+			x.failIf(fails)
+			if x.variant == canary {
 				served.Add(1)
 			}
 			if fails {
