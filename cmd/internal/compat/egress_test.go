@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 
 	"github.com/dodona-project/dodona/internal/systest"
@@ -30,24 +29,21 @@ gateway:
   upstreams: {allow: [loopback]}
 `
 
-// configurePool publishes two proxies that require a password, and waits until
-// both are available. Only they can resolve shop.test.
+// startProxy returns the address of a proxy that requires a password. Only such proxies can resolve shop.test.
+func (d *deployment) startProxy() string {
+	target := systest.Serve(d.t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "shop") }) // also of health checks
+	p := proxytest.Start(d.t, proxytest.Options{
+		Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Username: "user", Password: "secret",
+		Hosts: map[string]string{"shop.test:80": target, "dodona-check.invalid:443": target},
+	}).Proxy()
+	return fmt.Sprintf("%s:%d", p.GetHost(), p.GetPort())
+}
+
+// configurePool publishes two proxies, and waits until both are available.
 func (d *deployment) configurePool() {
 	d.t.Helper()
-	shop := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, "shop")
-	}))
-	d.t.Cleanup(shop.Close)
-	target := shop.Listener.Addr().String() // also of health checks
-	proxy := func() string {
-		p := proxytest.Start(d.t, proxytest.Options{
-			Protocol: controlplanev1.Proxy_PROTOCOL_HTTP, Username: "user", Password: "secret",
-			Hosts: map[string]string{"shop.test:80": target, "dodona-check.invalid:443": target},
-		}).Proxy()
-		return fmt.Sprintf("%s:%d", p.GetHost(), p.GetPort())
-	}
 	d.Write("vendor", "user:secret\n")
-	d.retry("pool config publish", d.Write("pool.yaml", fmt.Sprintf(poolConfig, proxy(), proxy())))
+	d.retry("pool config publish", d.Write("pool.yaml", fmt.Sprintf(poolConfig, d.startProxy(), d.startProxy())))
 	d.enroll("--path prod/worker/gw-1", "gateway")
 	systest.Within(d.t, patience, func() error {
 		if list := query(d, &controlplanev1.ListProxiesResponse{}, "pool proxies --state available"); len(list.GetProxies()) != 2 {
