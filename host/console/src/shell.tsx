@@ -7,6 +7,7 @@ import { isSegment } from "./flags";
 import { capitalize } from "./format";
 import { Audit } from "./pages/audit";
 import { Egress } from "./pages/egress";
+import { Traffic } from "./pages/egress-traffic";
 import { Flag } from "./pages/flag";
 import { FlagEditor } from "./pages/flag-editor";
 import { Overview } from "./pages/overview";
@@ -39,7 +40,7 @@ function Content({ path }: { path: string }) {
     return <Flag service={service} flag={id} />;
   }
   if (section === "plugins") return <Plugins />;
-  if (section === "egress") return <Egress />;
+  if (section === "egress") return service === "traffic" ? <Traffic /> : <Egress />;
   if (section === "residency") return <Residency />;
   if (section === "audit") return <Audit />;
   if (!section || section === "services") return <Overview />;
@@ -80,7 +81,7 @@ export function Shell({ caller }: { caller: Caller }) {
   const sections = may.cluster
     ? (["overview", "egress", "plugins", "residency", "audit"] as const)
     : (["overview", "audit"] as const);
-  const active = sections.find((name) => name === path) ?? "overview";
+  const active = sections.find((name) => name === path.split("/")[0]) ?? "overview";
   const role = may.admin ? "Admin" : may.change ? "Deployer" : "Viewer (read-only)";
   return (
     <>

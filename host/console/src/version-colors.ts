@@ -4,7 +4,7 @@
 export type Color = { light: string; dark: string };
 
 // Red is left to failures and limits.
-const palette: Color[] = [
+export const palette: Color[] = [
   { light: "#3b74e0", dark: "#6ea0ff" },
   { light: "#d97706", dark: "#fbbf24" },
   { light: "#0d9488", dark: "#2dd4bf" },

@@ -1,11 +1,14 @@
-import type { UpstreamAvailability, WorkerStatus } from "../api.gen";
+import type { UpstreamAvailability } from "../api.gen";
 import { showDialog } from "../components/dialog";
 import { Search, Select } from "../components/inputs";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Stat, type Tone } from "../components/layout";
 import { Pager, pageSize, Table } from "../components/table";
-import { count, label, plural, sum } from "../format";
+import { count, label, num, plural, printable, sum } from "../format";
 import { usePagedQuery, useQuery } from "../query";
 import { useParam } from "../router";
+import { Avoidances, AvoidedBadge } from "./egress-avoided";
+import { MemberStat, Members, useMembers } from "./egress-members";
+import { EgressTabs } from "./egress-tabs";
 
 const tones: Record<string, Tone> = {
   AVAILABLE: "good",
@@ -18,20 +21,29 @@ const tones: Record<string, Tone> = {
 };
 const pollMs = 5000;
 
-function States({ counts = {} }: { counts?: Record<string, number> }) {
-  const present = Object.keys(tones).filter((state) => counts[state]);
+/** A banned proxy has the state AVAILABLE, but is shown apart. */
+const { AVAILABLE, ...otherTones } = tones;
+const barTones = { AVAILABLE, BANNED: "warn", ...otherTones } as Record<string, Tone>;
+
+function States({ upstream: { by_state, banned = 0 } }: { upstream: UpstreamAvailability }) {
+  const counts: Record<string, number> = {
+    ...by_state,
+    AVAILABLE: Math.max(num(by_state?.AVAILABLE) - banned, 0),
+    BANNED: banned,
+  };
+  const present = Object.keys(barTones).filter((state) => counts[state]);
   if (!present.length) return <span class="muted">No proxies</span>;
   return (
     <div class="split">
       <div class="bar">
         {present.map((state) => (
-          <i key={state} class={tones[state]} style={{ flexGrow: String(counts[state]) }} />
+          <i key={state} class={barTones[state]} style={{ flexGrow: String(counts[state]) }} />
         ))}
       </div>
       <div class="legend">
         {present.map((state) => (
           <span key={state}>
-            <i class={tones[state]} />
+            <i class={barTones[state]} />
             {label(state)} <b>{count(counts[state])}</b>
           </span>
         ))}
@@ -70,7 +82,7 @@ function Upstreams({ rows }: { rows?: UpstreamAvailability[] }) {
           ),
         ],
         ["State", (u) => <UpstreamState upstream={u} />],
-        ["Proxies", (u) => <States counts={u.by_state} />, "wide"],
+        ["Proxies", (u) => <States upstream={u} />, "wide"],
         ["Source read", (u) => u.source?.read_at && <Ago ms={Date.parse(u.source.read_at)} />],
         ["Accepted", (u) => u.source && count(u.source.accepted), "number"],
         [
@@ -83,36 +95,6 @@ function Upstreams({ rows }: { rows?: UpstreamAvailability[] }) {
             ),
           "number",
         ],
-      ]}
-    />
-  );
-}
-
-function Gateways({ rows }: { rows?: WorkerStatus[] }) {
-  return (
-    <Table
-      rows={rows}
-      id={(w) => w.worker_id}
-      empty={
-        <Empty title="No gateways">
-          Start one with <code>proxy-gateway</code>
-        </Empty>
-      }
-      columns={[
-        ["Gateway", (w) => <strong>{w.worker_id}</strong>],
-        [
-          "State",
-          (w) =>
-            w.connected ? (
-              <Badge tone={w.fenced ? "warn" : "good"}>{w.fenced ? "Fenced" : "Connected"}</Badge>
-            ) : (
-              <Badge tone="bad">Disconnected</Badge>
-            ),
-        ],
-        ["Zone", (w) => w.zone],
-        ["Proxies", (w) => count(w.owned_proxies), "number"],
-        ["Draining", (w) => count(w.draining_proxies), "number"],
-        ["Snapshot", (w) => w.acknowledged_version, "number"],
       ]}
     />
   );
@@ -168,12 +150,17 @@ function Proxies({ upstreams }: { upstreams: UpstreamAvailability[] }) {
               ],
               [
                 "State",
-                (p) =>
-                  p.state === "STATE_AVAILABLE" && p.denied_routings ? (
-                    <Badge tone="warn">Excluded from {p.denied_routings.join(", ")}</Badge>
-                  ) : (
-                    <Badge tone={tones[p.state?.replace("STATE_", "") ?? ""] ?? "neutral"}>{label(p.state)}</Badge>
-                  ),
+                (p) => (
+                  <>
+                    {p.state === "STATE_AVAILABLE" && (p.avoided || p.denied_routings) ? (
+                      <AvoidedBadge proxy={p} />
+                    ) : (
+                      <Badge tone={tones[p.state?.replace("STATE_", "") ?? ""] ?? "neutral"}>{label(p.state)}</Badge>
+                    )}
+                    <Avoidances avoided={p.avoided} />
+                  </>
+                ),
+                "wide",
               ],
               ["Upstream", (p) => p.upstream],
               ["Gateway", (p) => p.owner_worker_id],
@@ -204,14 +191,18 @@ function warnings(u: UpstreamAvailability): string[] {
     ([routing, n]) =>
       `${count(n)} of ${count(u.by_state?.AVAILABLE)} available proxies excluded from routing ${routing} by its URL check`,
   );
-  return [...excluded, ...(u.alarms ?? [])];
+  const sites = Object.entries(u.banned_by_site ?? {}).sort(([, a], [, b]) => b - a);
+  const bySite = sites.map(([site, n]) => `${printable(site)} (${count(n)})`).join(", ");
+  const banned = `${count(u.banned)} of ${count(u.by_state?.AVAILABLE)} available proxies banned${bySite && ` by ${bySite}`}`;
+  return [...(u.banned ? [banned] : []), ...excluded, ...(u.alarms ?? [])];
 }
 
 export function Egress() {
   const pool = useQuery("GetAvailability", {}, pollMs);
-  const gateways = useQuery("ListWorkers", {}, pollMs);
+  const members = useMembers(true);
   const upstreams = pool.data?.upstreams ?? [];
-  const workers = gateways.data?.workers ?? [];
+  const banned = sum(upstreams.map((u) => u.banned));
+  const availableNote = upstreams.some((u) => u.excluded) ? "Some are excluded from a routing" : "Ready for traffic";
   const inState = (...states: string[]) =>
     pool.data && count(sum(upstreams.flatMap((u) => states.map((state) => u.by_state?.[state]))));
   const heading = { title: "Egress", note: "Proxy pools and the gateways that use them." };
@@ -221,11 +212,13 @@ export function Egress() {
         <Empty icon="egress" title="No proxy pool yet">
           Publish one with <code>dona pool config publish pool.yaml</code>
         </Empty>
+        {Boolean(members.data?.rows.length) && <Members query={members} />}
       </Page>
     );
   }
   return (
     <Page {...heading}>
+      <EgressTabs current="Pool" />
       <div class="stats">
         <Stat
           name="Proxies"
@@ -235,14 +228,11 @@ export function Egress() {
         <Stat
           name="Available"
           value={inState("AVAILABLE")}
-          note={upstreams.some((u) => u.excluded) ? "Some are excluded from a routing" : "Ready for traffic"}
+          note={banned ? `${count(banned)} of them banned at a site` : availableNote}
         />
         <Stat name="Failing" value={inState("SUSPECT", "UNHEALTHY")} note="Suspect or unhealthy" />
-        <Stat
-          name="Gateways"
-          value={gateways.data && count(workers.length)}
-          note={`${workers.filter((w) => w.connected).length} connected`}
-        />
+        <MemberStat members={members.data} kind="KIND_GATEWAY" />
+        <MemberStat members={members.data} kind="KIND_CHECKER" />
       </div>
       {upstreams.map(
         (u) =>
@@ -262,9 +252,7 @@ export function Egress() {
       <Card title="Upstreams">
         <Loaded query={pool}>{() => <Upstreams rows={upstreams} />}</Loaded>
       </Card>
-      <Card title="Gateways">
-        <Loaded query={gateways}>{() => <Gateways rows={workers} />}</Loaded>
-      </Card>
+      <Members query={members} />
       <Proxies upstreams={upstreams} />
     </Page>
   );

@@ -11,6 +11,7 @@ import { usePagedQuery, useQuery } from "../query";
 import { rolloutLink, serviceLink, useParam } from "../router";
 import { usePermissions } from "../session";
 import { Headlines, useAttention } from "./overview-attention";
+import { PoolSummary } from "./overview-pool";
 
 function LiveRollout({ summary: { service, weights, rollout = {} } }: { summary: ServiceSummary }) {
   return (
@@ -221,6 +222,7 @@ export function Overview() {
       </div>
       {alarms.length > 0 && <Alarms alarms={alarms} />}
       <Headlines title="Notices" headlines={notices} />
+      {cluster && <PoolSummary />}
       <div class={cluster ? "columns" : ""}>
         <Card title="Live rollouts">
           <Loaded query={live}>

@@ -1,0 +1,103 @@
+import { type ApiError, call } from "../api";
+import type { Member, MemberKind, WorkerStatus } from "../api.gen";
+import { Ago, Badge, Card, Empty, Loaded, Notice, Stat, type Tone } from "../components/layout";
+import { Table } from "../components/table";
+import { count, label, printable } from "../format";
+import { type Query, usePolling } from "../query";
+
+type Row = Member & { worker?: WorkerStatus };
+/** complete is false with hosts up to 0.8.0, which list only gateways, without versions. */
+export type MemberList = { rows: Row[]; complete: boolean };
+
+const tones: Record<string, Tone> = { STATE_RUNNING: "good", STATE_SILENT: "warn", STATE_MISSING: "bad" };
+
+const fromWorker = (worker: WorkerStatus): Member => ({
+  kind: "KIND_GATEWAY",
+  id: worker.worker_id,
+  zone: worker.zone,
+  state: worker.connected ? "STATE_RUNNING" : "STATE_SILENT",
+});
+
+async function listMembers(): Promise<MemberList> {
+  const [{ workers = [] }, list] = await Promise.all([
+    call("ListWorkers", {}, 15_000),
+    call("ListMembers", {}, 15_000).catch((error: ApiError) => {
+      if (error.code !== "unimplemented") throw error;
+    }),
+  ]);
+  const byId = new Map(workers.map((worker) => [worker.worker_id, worker]));
+  const members = list ? (list.members ?? []) : workers.map(fromWorker);
+  const rows = members.map((m) => ({ ...m, worker: m.kind === "KIND_GATEWAY" ? byId.get(m.id) : undefined }));
+  return { rows, complete: Boolean(list) };
+}
+
+export const useMembers = (enabled: boolean) => usePolling(enabled ? "members" : null, listMembers, 5000);
+
+export function MemberStat({ members, kind }: { members?: MemberList; kind: MemberKind }) {
+  const name = kind === "KIND_GATEWAY" ? "Gateways" : "Checkers";
+  if (!members) return <Stat name={name} />;
+  if (kind === "KIND_CHECKER" && !members.complete)
+    return <Stat name={name} value="Unknown" note="The host is older" />;
+  const expected = members.rows.filter((m) => m.kind === kind && m.state !== "STATE_STOPPED");
+  const running = expected.filter((m) => m.state === "STATE_RUNNING").length;
+  const missing = expected.filter((m) => m.state === "STATE_MISSING").length;
+  if (running < expected.length) {
+    const note = missing ? `${count(missing)} missing` : `${count(expected.length - running)} silent`;
+    return <Stat name={name} value={`${running} of ${expected.length}`} note={note} tone={missing ? "bad" : "warn"} />;
+  }
+  const without = kind === "KIND_CHECKER" ? "The hosts run the checks" : "None is running";
+  return <Stat name={name} value={count(running)} note={running ? "Running" : without} />;
+}
+
+function State({ row: { state, worker } }: { row: Row }) {
+  if (worker?.fenced && worker.connected) return <Badge tone="warn">Fenced</Badge>;
+  return <Badge tone={tones[state ?? ""] ?? "neutral"}>{label(state)}</Badge>;
+}
+
+export function Members({ query }: { query: Query<MemberList> }) {
+  const isMissing = (m: Row) => m.state === "STATE_MISSING";
+  const rows = query.data?.rows.toSorted((a, b) => Number(isMissing(b)) - Number(isMissing(a)));
+  const older = query.data?.complete === false;
+  return (
+    <>
+      {rows?.some(isMissing) && (
+        <Notice tone="bad">
+          A missing gateway or checker has disappeared without shutting down. Restart it, or clear its alarm with{" "}
+          <code>dona pool forget</code>
+        </Notice>
+      )}
+      <Card title="Gateways and checkers" note={older && "Upgrade the hosts to see checkers and versions."}>
+        <Loaded query={query}>
+          {() => (
+            <Table
+              rows={rows}
+              id={(m) => `${m.kind} ${m.id}`}
+              empty={
+                <Empty title="No gateways">
+                  Start one with <code>proxy-gateway</code>
+                </Empty>
+              }
+              columns={[
+                [
+                  "Member",
+                  (m) => (
+                    <>
+                      <strong>{m.id}</strong> <span class="note">{m.kind?.replace("KIND_", "").toLowerCase()}</span>
+                    </>
+                  ),
+                ],
+                ["State", (m) => <State row={m} />],
+                ["Version", (m) => printable(m.version)],
+                ["Zone", (m) => m.zone],
+                ["Last seen", (m) => m.seen_at && <Ago ms={Date.parse(m.seen_at)} />],
+                ["Owned proxies", ({ worker }) => worker && count(worker.owned_proxies), "number"],
+                ["Draining", ({ worker }) => worker && count(worker.draining_proxies), "number"],
+                ["Snapshot", ({ worker }) => worker?.acknowledged_version, "number"],
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
