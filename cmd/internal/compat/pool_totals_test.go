@@ -67,6 +67,7 @@ func TestReleasedHostKeepsTotals(t *testing.T) {
 		d.restoreBackup(released)
 
 		d.startHost(current)
+		d.dona("store release")
 		d.dona("store check")
 		d.requestShop(client, 1)
 		systest.Within(t, patience, func() error {

@@ -2,6 +2,7 @@ package pooltotals
 
 import (
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
@@ -53,6 +54,13 @@ type period struct {
 	dropped, incomplete                 uint64
 }
 
+// scratch has empty periods. In a crawl, growing new tables would cost more than filling them.
+var scratch = sync.Pool{New: func() any { return new(period) }}
+
+func (p *period) reset() {
+	*p = period{upstreams: p.upstreams.emptied(), sites: p.sites.emptied(), clients: p.clients.emptied(), refusals: p.refusals.emptied()}
+}
+
 func (p *period) merge(stored *statev1.TotalsPeriod) {
 	total := countsOf(stored.Total)
 	p.total.add(&total)
@@ -95,7 +103,9 @@ func (r ring) add(tx store.Tx, at time.Time, added ...*statev1.TotalsPeriod) (re
 	if err := corruption.LoadOrEmpty(tx, key, old); err != nil {
 		return nil, err
 	}
-	var sum period
+	sum := scratch.Get().(*period)
+	defer scratch.Put(sum)
+	defer sum.reset()
 	if old.StartMs == start {
 		sum.merge(old)
 	} else if old.StartMs != 0 {

@@ -29,7 +29,9 @@ type sums struct {
 
 // sumUp adds up the batches, without the first skip[i] outcomes of each.
 func sumUp(batches []*controlplanev1.OutcomeBatch, skip []int, upstreamOf func(proxyID string) string) *sums {
-	var p period
+	p := scratch.Get().(*period)
+	defer scratch.Put(p)
+	defer p.reset()
 	var changes []change
 	for i, b := range batches {
 		marked := b.QueueId != 0

@@ -92,6 +92,13 @@ func (t *table) row(key rowKey) *row {
 	return &t.rows[i]
 }
 
+// emptied returns an empty table that reuses t's memory.
+func (t *table) emptied() table {
+	clear(t.rows)
+	clear(t.index)
+	return table{rows: t.rows[:0], index: t.index}
+}
+
 // missed is the upper limit of the weight that a row's counts lack.
 func (t *table) missed(r *row) uint64 { return t.floor - min(r.known, t.floor) }
 
