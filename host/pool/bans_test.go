@@ -87,3 +87,15 @@ func TestExtractionDrainsProxiesWithoutBans(t *testing.T) {
 		t.Errorf("got %v, want all of %v and one more", got, ids[:3])
 	}
 }
+
+func TestExclusionNamesItsURLWithoutTheQuery(t *testing.T) {
+	routing := `{name: site, upstreams: [{name: dc}], check: {targets: [{url: "https://shop.example/cart?key=secret"}]}}`
+	c, ids := onEmbedded(t, admissionDocument("", routing, plainRouting), 3)
+	c.during(time.Minute, failing(aim, ids[0]))
+	if a := c.proxy(ids[0]).Avoided; len(a) != 1 || a[0].Url != "https://shop.example/cart" {
+		t.Errorf("got %v", a)
+	}
+	if a := c.proxy(ids[1]).Avoided; len(a) != 0 {
+		t.Errorf("a proxy that passes has %v", a)
+	}
+}

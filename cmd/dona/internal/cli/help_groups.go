@@ -105,9 +105,9 @@ var flagGroups = map[string][]helpGroup{
 		{"Rollouts", "hold-new-variants reporter"},
 	},
 	"dona pool serve": {
-		{"Clients", "listen socks-listen auth allow-anonymous allow-ports"},
+		{"Clients", "listen tls-cert tls-key socks-listen auth allow-anonymous allow-ports"},
 		proxyCheckFlags,
-		{"Rotation", "strategy strategy-config sessions rotate-every no-reuse retries capacity ban-status ban-duration"},
+		{"Rotation", "strategy strategy-config sessions rotate-every no-reuse retries capacity ban-status ban-duration ban-scope"},
 		proxyListFlags, proxyDialFlags,
 		{"Operation", "interval check-interval admin-listen access-log print-config"},
 	},
