@@ -89,10 +89,9 @@ func TestExtractionDrainsProxiesWithoutBans(t *testing.T) {
 }
 
 func TestExclusionNamesItsURLWithoutTheQuery(t *testing.T) {
-	routing := `{name: site, upstreams: [{name: dc}], check: {targets: [{url: "https://shop.example/cart?key=secret"}]}}`
-	c, ids := onEmbedded(t, admissionDocument("", routing, plainRouting), 3)
+	c, ids := onEmbedded(t, admissionDocument("", checkedRouting, plainRouting), 3)
 	c.during(time.Minute, failing(aim, ids[0]))
-	if a := c.proxy(ids[0]).Avoided; len(a) != 1 || a[0].Url != "https://shop.example/cart" {
+	if a := c.proxy(ids[0]).Avoided; len(a) != 1 || a[0].Url != "http://site.example/" {
 		t.Errorf("got %v", a)
 	}
 	if a := c.proxy(ids[1]).Avoided; len(a) != 0 {

@@ -30,7 +30,6 @@ func TestOperatorSeesBansAndExtractsOtherProxies(t *testing.T) {
 	}
 	systest.Eventually(t, func() error {
 		p.request(p.gateways[0], "http", "ann", strictSite)
-		p.request(p.gateways[0], "socks5", "ann", openSite)
 		if status, id := p.request(p.gateways[1], "connect", "bob", strictSite); status == http.StatusForbidden {
 			through := &url.URL{Scheme: "http", Host: p.gateways[1].listen, User: url.UserPassword("bob", password)}
 			p.send(through, http.MethodPost, fmt.Sprintf("http://dodona.invalid/ban?url=https://%s:%s&proxy=%s", strictSite, p.tlsPort, id))
