@@ -77,7 +77,6 @@ var requiredFlags = map[string]string{
 	"plugin new":        "--module-dir nowhere",
 	"pool serve":        "--print-config",
 	"pool extract":      "--upstream acme",
-	"pool forget":       "--all",
 	"pool routing set":  "--enabled",
 }
 
@@ -99,7 +98,7 @@ func TestEveryCommandAnswersInJSON(t *testing.T) {
 	values := map[string]string{
 		"SERVICE": "checkout", "FLAG": "new-ui", "VARIANT": "v2", "PLUGIN": "analysis/prometheus",
 		"HOST": "shop.example.com", "ID": "0123456789abcdef", "FILE": "b.db", "UNIT": "u", "SHELL": "bash", "DIR": "nowhere",
-		"SEGMENT": "staff", "KEYFILE": "signing.key", "KIND": "probe", "NAME": "my-check",
+		"SEGMENT": "staff", "MEMBER": "gw-1", "KEYFILE": "signing.key", "KIND": "probe", "NAME": "my-check",
 		"REGION": "eu-west", "UPSTREAM": "acme", "ROUTING": "shop", "PROXY": "px-1", "YAML": "pool.yaml", "LIST": "pool.yaml",
 	}
 	if err := os.WriteFile("pool.yaml", []byte("cluster: {id: east}\n"), 0o600); err != nil {

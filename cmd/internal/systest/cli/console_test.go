@@ -45,3 +45,9 @@ func TestConsoleServices(t *testing.T) {
 	s := consoleSandbox(t)
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/services.test.js"`))
 }
+
+// TestConsoleEgress reads a pool's traffic, bans and members while real requests pass through its gateways.
+func TestConsoleEgress(t *testing.T) {
+	s := consoleSandbox(t)
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/egress.test.js"`))
+}
