@@ -1882,6 +1882,7 @@ type FailureRates struct {
 	Calls         uint64 `protobuf:"varint,5,opt,name=calls,proto3" json:"calls,omitempty"`
 	Sampled       bool   `protobuf:"varint,6,opt,name=sampled,proto3" json:"sampled,omitempty"`                         // the successor may have had more calls in that time
 	BelowLimit    bool   `protobuf:"varint,7,opt,name=below_limit,json=belowLimit,proto3" json:"below_limit,omitempty"` // its rate does not exceed VariantRecord.failure_limit
+	Spread        bool   `protobuf:"varint,8,opt,name=spread,proto3" json:"spread,omitempty"`                           // many of the failures are on routes without a warning of their own
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1961,6 +1962,13 @@ func (x *FailureRates) GetSampled() bool {
 func (x *FailureRates) GetBelowLimit() bool {
 	if x != nil {
 		return x.BelowLimit
+	}
+	return false
+}
+
+func (x *FailureRates) GetSpread() bool {
+	if x != nil {
+		return x.Spread
 	}
 	return false
 }
@@ -3032,7 +3040,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
-	"\rSTAGE_RETIRED\x10\x03\"\xd4\x01\n" +
+	"\rSTAGE_RETIRED\x10\x03\"\xec\x01\n" +
 	"\fFailureRates\x12\x1d\n" +
 	"\n" +
 	"old_failed\x18\x01 \x01(\x04R\toldFailed\x12\x1b\n" +
@@ -3043,7 +3051,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x05calls\x18\x05 \x01(\x04R\x05calls\x12\x18\n" +
 	"\asampled\x18\x06 \x01(\bR\asampled\x12\x1f\n" +
 	"\vbelow_limit\x18\a \x01(\bR\n" +
-	"belowLimit\"\xc3\x01\n" +
+	"belowLimit\x12\x16\n" +
+	"\x06spread\x18\b \x01(\bR\x06spread\"\xc3\x01\n" +
 	"\tFlagState\x12%\n" +
 	"\x04rule\x18\x01 \x01(\v2\x11.dona.v1.FlagRuleR\x04rule\x12%\n" +
 	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12\x1d\n" +

@@ -26,7 +26,7 @@ func (in *Input) predecessorFindings() []*finding {
 	p := *in
 	p.earlier = true
 	return applicable(
-		p.undoneRollback, p.recentCrashes, p.worseRoutes, p.failingSuccessor, p.breachedChecks, p.earlierCrashes, p.checksWithoutData,
+		p.undoneRollback, p.recentCrashes, p.failingSuccessor, p.worseRoutes, p.breachedChecks, p.earlierCrashes, p.checksWithoutData,
 		p.sharedFaults, p.excusedRoutes, p.uncaughtErrors, p.endedCrashes, p.endedFailures,
 	)
 }

@@ -254,20 +254,11 @@ func (in *Input) endedFailures() *finding {
 	return f
 }
 
-// explainedShare is how many of a successor's failures its routes' warnings must count to describe it better.
-const explainedShare = 0.7
-
-// routesExplain reports whether the warnings about routes make one about the whole successor redundant.
+// routesExplain reports whether the warnings about routes describe a successor's failures well enough.
 func (in *Input) routesExplain(standby *statev1.VariantRecord) bool {
 	routes := in.concerns(continues)
-	var failed uint32
-	for _, c := range routes {
-		if c.Shared || c.Subject == "" || c.Sampled {
-			return true
-		}
-		failed += c.Failed
-	}
-	return len(routes) > 0 && float64(failed) >= explainedShare*float64(standby.GetRates().GetFailed())
+	aboutService := slices.ContainsFunc(routes, func(c *statev1.Concern) bool { return c.Subject == "" && c.Excuse == "" })
+	return aboutService || len(routes) > 0 && !standby.GetRates().GetSpread()
 }
 
 func successorEvidence(standby *statev1.VariantRecord) *evidence {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/lifecycle"
@@ -57,7 +58,7 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 			return err
 		}
 		successor := verdict.Successor{
-			Standby: standby, Window: w, Accepted: accepted, ByClient: l.judgesByClient(name),
+			Standby: standby, Window: w, Accepted: accepted, Warned: l.warnedRoutes(name), ByClient: l.judgesByClient(name),
 			WasFailing: wasFailing == name && wasSymptom == "",
 		}
 		var fails bool
@@ -79,6 +80,18 @@ func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.V
 		}
 	}
 	return nil
+}
+
+// warnedRoutes returns the hashes of a variant's routes that had a warning at the previous tick.
+func (l *lineup) warnedRoutes(variant string) (routes []uint32) {
+	for _, c := range l.Suspicions.GetConcerns() {
+		if c.Variant == variant && c.Kind == statev1.Concern_KIND_ROUTE && c.EndedUnix == 0 {
+			_, page, _ := strings.Cut(c.Difference, ":")
+			route, _ := classify.SplitPage(page)
+			routes = append(routes, classify.RouteHash(route))
+		}
+	}
+	return routes
 }
 
 // judgesByClient reports whether a variant's routes are evaluated, so that a single client's failures have

@@ -13,7 +13,7 @@ func failing(percent uint64) Outcomes { return perSecond(tally.Rate{Bad: percent
 func TestLevelsOfFailure(t *testing.T) {
 	burst := slices.Concat(failing(100)[:1], failing(0))
 	for name, c := range map[string]struct {
-		calls                                  Outcomes
+		calls                                Outcomes
 		broken, serving, exceeds, keepsAlive bool
 	}{
 		"no calls":  {nil, false, false, false, false},

@@ -17,6 +17,9 @@ const (
 	// minIncrease is the smallest increase of the rate that matters.
 	minIncrease = 0.03
 
+	// suspectSurprise takes two failures among about 15 calls. Such a hold ends within a minute if no more follow.
+	suspectSurprise = 3
+
 	// The failures have ended once later calls differ from them with recoveredSurprise. Where calls are too
 	// few for that, they have ended after a pause as long as they lasted, within these bounds.
 	recoveredSurprise = 8
@@ -35,7 +38,7 @@ type tolerance struct {
 // toleranceFor derives a tolerance from the old version's rate.
 func toleranceFor(old float64) tolerance {
 	usual := max(minUsualRate, farAbove(min(old, maxUsualRate)))
-	return tolerance{usual: usual, surprise: holdSurprise, limit: max(usual, old+minIncrease), seconds: failingSeconds}
+	return tolerance{usual: usual, surprise: suspectSurprise, limit: max(usual, old+minIncrease), seconds: 2}
 }
 
 // continued is the tolerance for failures that have been found already, so that chance does not end them.
@@ -153,6 +156,20 @@ func (t timeline) sinceRecovery(tolerated tolerance, now int64) (recovered timel
 func (t timeline) pausedUntil(now int64) bool {
 	lasted, paused := time.Duration(t[0].second-t.began())*time.Second, time.Duration(now-t[0].second)*time.Second
 	return paused >= min(max(lasted, minPause), maxPause)
+}
+
+// worstBurst returns the consecutive seconds with the most bad calls, and the later ones.
+func (t timeline) worstBurst(seconds int64) (burst, later timeline) {
+	for from, newest := range t {
+		to := from
+		for to < len(t) && newest.second-t[to].second < seconds {
+			to++
+		}
+		if newest.Bad > 0 && t[from:to].sum().Bad > burst.sum().Bad {
+			burst, later = t[from:to], t[:from]
+		}
+	}
+	return burst, later
 }
 
 // latestFailure returns its Unix second, or 0.

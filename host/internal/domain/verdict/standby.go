@@ -57,6 +57,7 @@ type Successor struct {
 	Standby  *statev1.VariantRecord
 	Window   *statev1.Window
 	Accepted []string // differences
+	Warned   []uint32 // hashes of the routes that have a warning of their own
 	// ByClient means that a single client's failures have a warning of their own. An error limit counts requests.
 	ByClient   bool
 	WasFailing bool
@@ -66,29 +67,51 @@ const (
 	// clusterFactor raises the evidence that a tolerance below minFailureLimit requires. A few failures in a
 	// row would otherwise exceed it, as retries and the files of one page do.
 	clusterFactor = 3
+	// briefSeconds is how long failures must last for such a tolerance to apply.
+	briefSeconds = 45
 	// CallsValid is how long a variant's last counted calls describe it, if no others follow.
 	CallsValid = 10 * time.Minute
 )
 
+// highestTolerance applies to failures that have been brief so far, which any mishap may have caused.
+func (s Successor) highestTolerance() tolerance {
+	limit := cmp.Or(s.Standby.GetFailureLimit(), mostRate)
+	if s.acceptsAll() {
+		limit = max(limit, mostRate)
+	}
+	return tolerance{usual: limit, limit: limit, surprise: holdSurprise, seconds: failingSeconds}
+}
+
+func (s Successor) acceptsAll() bool {
+	return s.ByClient && classify.Covers(s.Accepted, classify.Failure.String())
+}
+
+// tolerance is as low as the standby's calls and the rollout's own limit allow.
 func (s Successor) tolerance() tolerance {
-	rates, highest := s.Standby.GetRates(), cmp.Or(s.Standby.GetFailureLimit(), mostRate)
+	rates, t := s.Standby.GetRates(), s.highestTolerance()
 	old := tally.Rate{Bad: rates.GetOldFailed(), Total: rates.GetOldCalls()}
-	_, possible := old.Interval(holdZ)
-	lowest := max(possible, rates.GetErrorLimit())
-	if old.Total < minBaseline {
-		lowest = highest
+	if old.Total >= minBaseline && !s.acceptsAll() {
+		_, possible := old.Interval(holdZ)
+		lowest, measured := max(possible, rates.GetErrorLimit()), toleranceFor(old.Value())
+		t.usual, t.limit = min(t.usual, max(measured.usual, lowest)), min(t.limit, max(measured.limit, lowest))
+		t.surprise += clusterFactor * math.Log(max(1, minFailureLimit/t.usual))
 	}
-	if s.ByClient && classify.Covers(s.Accepted, classify.Failure.String()) {
-		highest = max(highest, mostRate)
-		lowest = highest
-	}
-	t := toleranceFor(old.Value())
-	t.usual, t.limit = min(max(t.usual, lowest), highest), min(max(t.limit, lowest), highest)
-	t.surprise += clusterFactor * math.Log(max(1, minFailureLimit/t.usual))
 	if s.WasFailing {
 		return t.continued()
 	}
 	return t
+}
+
+// failingPeriod returns the calls since too many began to fail, or nil. The latest call stands for the
+// present, because a pause without calls shows nothing.
+func (s Successor) failingPeriod(calls timeline, latest int64) timeline {
+	period := calls.failingPeriod(s.tolerance(), latest)
+	burst, _ := period.worstBurst(briefSeconds)
+	lasts := period.sum().Bad >= burst.sum().Bad+minBad
+	if period == nil || lasts || s.WasFailing {
+		return period
+	}
+	return calls.failingPeriod(s.highestTolerance(), latest)
 }
 
 // Fails reports whether the successor fails more than the standby did, and returns the rates of both. One that
@@ -99,10 +122,10 @@ func (s Successor) Fails(now time.Time) (*statev1.FailureRates, bool) {
 	if len(counted) == 0 {
 		return was, s.WasFailing
 	}
-	calls, sampled := s.failingCalls(counted)
+	calls, began, sampled := s.failingCalls(counted)
 	rates := &statev1.FailureRates{
 		OldFailed: was.GetOldFailed(), OldCalls: was.GetOldCalls(), ErrorLimit: was.GetErrorLimit(),
-		Failed: calls.Bad, Calls: calls.Total, Sampled: sampled,
+		Failed: calls.Bad, Calls: calls.Total, Sampled: sampled, Spread: calls.Bad > 0 && s.failsElsewhere(began),
 	}
 	// Once the rate has exceeded that limit, tests may have lowered it.
 	wasBelow := !s.WasFailing || was.GetBelowLimit()
@@ -112,30 +135,32 @@ func (s Successor) Fails(now time.Time) (*statev1.FailureRates, bool) {
 
 // failingCalls returns the calls since too many began to fail, or none. The counts of the last minute decide
 // sooner on a busy service, and the sample covers enough time for a quiet one.
-func (s Successor) failingCalls(counted timeline) (_ tally.Rate, sampled bool) {
-	now := counted[0].second // a pause without calls shows nothing
-	tolerated, p := s.tolerance(), probe{symptom: classify.Failure}
+func (s Successor) failingCalls(counted timeline) (_ tally.Rate, began int64, sampled bool) {
+	latest, p := counted[0].second, probe{symptom: classify.Failure, accepted: s.Accepted}
 	all := Observations(s.Window.GetObservations())
-	switch {
-	case !s.ByClient, classify.Covers(s.Accepted, classify.Failure.String()):
-		p.ignoresAccepted = true
-	default:
-		p.accepted = s.Accepted
-	}
-	countsAccepted := slices.ContainsFunc(p.accepted, isFailureOfRoute)
-	period := counted.failingPeriod(tolerated, now)
+	p.ignoresAccepted = !s.ByClient || s.acceptsAll()
+	countsAccepted := !p.ignoresAccepted && slices.ContainsFunc(s.Accepted, isFailureOfRoute)
+	period := s.failingPeriod(counted, latest)
 	if period != nil && !countsAccepted && !s.oneClientFails(p, all.since(period.began())) {
-		return period.sum(), false
+		return period.sum(), period.began(), false
 	}
 	witnesses := all
 	if others, n := p.withoutWorstClient(all); s.ByClient && n > 0 {
 		witnesses = others
 	}
-	period = p.sampledCalls(witnesses).failingPeriod(tolerated, now)
+	period = s.failingPeriod(p.sampledCalls(witnesses), latest)
 	if period == nil {
-		return tally.Rate{}, false
+		return tally.Rate{}, 0, false
 	}
-	return p.rate(all.since(period.began())), true
+	return p.rate(all.since(period.began())), period.began(), true
+}
+
+// failsElsewhere reports whether a third of the failures since a Unix second are on routes without a warning.
+func (s Successor) failsElsewhere(since int64) bool {
+	p := probe{symptom: classify.Failure, accepted: s.Accepted}
+	failures := Observations(s.Window.GetObservations()).since(since).where(p.affects)
+	elsewhere := failures.where(func(call *statev1.Observation) bool { return !slices.Contains(s.Warned, call.Route) })
+	return len(elsewhere) >= minBad && 3*len(elsewhere) >= len(failures)
 }
 
 func isFailureOfRoute(difference string) bool {

@@ -79,7 +79,7 @@ func (in *Input) mayHaveStalled(w waits, limit float64) bool {
 	for _, b := range slices.Backward(t.CanarySeconds) {
 		abandoned = append(abandoned, timedCalls{b.GetSecond(), w.abandoned(b.GetCalls())})
 	}
-	burst, later := abandoned.worstBurst()
+	burst, later := abandoned.worstBurst(comparison.BurstSeconds)
 	all := abandoned.sum()
 	if burst.sum().Bad < minBad {
 		return all.Bad == 0 && all.Total > 0
@@ -89,20 +89,6 @@ func (in *Input) mayHaveStalled(w waits, limit float64) bool {
 	recent := t.Second-burst[0].second < int64(comparison.BurstWait.Seconds())
 	worked := later.sum().Total > later.sum().Bad
 	return !continues && (recent || worked)
-}
-
-// worstBurst returns the few seconds with the most bad calls, and the later ones.
-func (t timeline) worstBurst() (burst, later timeline) {
-	for from, newest := range t {
-		to := from
-		for to < len(t) && newest.second-t[to].second < comparison.BurstSeconds {
-			to++
-		}
-		if newest.Bad > 0 && t[from:to].sum().Bad > burst.sum().Bad {
-			burst, later = t[from:to], t[:from]
-		}
-	}
-	return burst, later
 }
 
 // unansweredCalls accounts for calls without an outcome: those abandoned after an unusually long
