@@ -54,7 +54,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		anyone   = "Check Watch List GetCaller "
 		workload = "RegisterEndpoint ReportStats StreamAggregatedResources StreamLoadStats "
 		worker   = "RegisterWorker WatchSnapshots AcknowledgeSnapshot ReportRuntime AcknowledgeDrain ReportOutcomes "
-		checker  = "RegisterChecker StreamCheckTasks ReportObservations "
+		checker  = "RegisterChecker StreamCheckTasks ReportObservations CheckerHeartbeat "
 		grpcOnly = workload + worker + checker + "Check Watch List IssueSvid SyncPlugins ReadPluginArtifact ListProbeConfigs"
 		pins     = "SyncPlugins ReadPluginArtifact ListProbeConfigs "
 		watches  = "WatchConfig WatchIngress WatchCallers GetDrainStatus WatchVariant "
@@ -70,7 +70,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 		"/svc/dashboard": viewer + "IssueSvid", s.newToken("viewer").Token: viewer,
 		"/ns/shop/sa/ci": deployer, s.newToken("deployer", "web").Token: deployer,
 		"/svc/web": workload + watches + "IssueSvid", "/ns/shop/sa/web": workload + watches,
-		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid CheckerHeartbeat", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
+		"/prod/worker/w1": worker + "IssueSvid", "/prod/checker/c1": checker + pins + "IssueSvid", "/host/h2": "IssueSvid ReadAuditFile ReadPluginArtifact",
 		"/controller/k1": "IssueSvid SyncEndpoints ListSyncedEndpoints SyncVariants",
 		extractionToken:  nobody, "": nobody,
 	} {
@@ -83,7 +83,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 					want = codes.Unimplemented
 				case may == nobody:
 					want = codes.Unauthenticated
-				case in(anyone+may) || may == admin && !in(workload+worker+checker+pins+"CheckerHeartbeat"):
+				case in(anyone+may) || may == admin && !in(workload+worker+checker+pins):
 					want = codes.OK
 				}
 				if method == donav1.Access_CreateApiToken_FullMethodName && access.IsToken(credential) {
