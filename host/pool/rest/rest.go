@@ -254,6 +254,9 @@ func (s *server) extraction(ctx context.Context, actor string, r *http.Request) 
 
 func (s *server) availability(ctx context.Context, _ string, _ *http.Request) (answer, error) {
 	resp, err := s.Pool.Availability(ctx)
+	for _, u := range resp.GetUpstreams() {
+		u.BannedBySite = nil // an extraction token must not learn which sites other clients visit
+	}
 	return answer{status: http.StatusOK, message: resp}, err
 }
 

@@ -91,7 +91,7 @@ func (f *fakePool) Extraction(_ context.Context, actor, id string) (*controlplan
 }
 
 func (f *fakePool) Availability(context.Context) (*controlplanev1.GetAvailabilityResponse, error) {
-	return &controlplanev1.GetAvailabilityResponse{Upstreams: []*controlplanev1.UpstreamAvailability{{Upstream: "u", UnownedAvailable: 3}}}, f.err
+	return &controlplanev1.GetAvailabilityResponse{Upstreams: []*controlplanev1.UpstreamAvailability{{Upstream: "u", UnownedAvailable: 3, BannedBySite: map[string]uint32{"shop.example": 1}}}}, f.err
 }
 
 func digest(token string) string {
@@ -212,6 +212,13 @@ func TestExtractions(t *testing.T) {
 	}
 	if all, text := s.ask(t, "GET", "/v1/availability", "", auth, "Bearer "+annToken); all.StatusCode != http.StatusOK || !strings.Contains(text, `"unowned_available":3`) && !strings.Contains(text, `"unowned_available": 3`) {
 		t.Errorf("availability: %s %s", all.Status, text)
+	}
+}
+
+func TestAvailabilityNamesNoSites(t *testing.T) {
+	resp, text := serve(t, nil).ask(t, "GET", "/v1/availability", "", auth, "Bearer "+annToken)
+	if resp.StatusCode != http.StatusOK || strings.Contains(text, "shop.example") {
+		t.Errorf("%s %s", resp.Status, text)
 	}
 }
 

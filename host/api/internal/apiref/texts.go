@@ -59,7 +59,7 @@ rejected where they would affect the result.
 const egressIntroduction = `
 # Egress API
 
-This is the reference for the gRPC services ` + "`WorkerControlPlane`" + `, ` + "`CheckerControlPlane`, `Members`" + ` and
+This is the reference for the gRPC services ` + "`WorkerControlPlane`" + `, ` + "`CheckerControlPlane`, `Members`, `PoolTraffic`" + ` and
 ` + "`PoolAdmin`" + `, defined in [proto/controlplane/v1](../../proto/controlplane/v1). Start with the
 [proxy pool reference](proxy-pools.md). Errors and durability follow the
 [control-plane conventions](api-control-plane.md#for-all-calls).
