@@ -40,3 +40,26 @@ func TestTotalsCountBatchesThatOnlyTheFenceHas(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchesBeforeARejectedOneStayAccepted(t *testing.T) {
+	f := newFleet(t)
+	send := func(sequences ...uint64) error {
+		s, err := f.workers.ReportOutcomes(ctx(t))
+		fatal(t, err)
+		for i, n := range sequences {
+			_ = s.Send(&controlplanev1.OutcomeBatch{ // CloseAndRecv returns the error
+				WorkerId: "w1", SessionId: f.session, Sequence: n, QueueId: 7, Offset: uint64(i),
+				Outcomes: []*controlplanev1.Outcome{{Routing: "all", Stage: controlplanev1.Outcome_STAGE_DIAL}},
+			})
+		}
+		_, err = s.CloseAndRecv()
+		return err
+	}
+	refused(t, "sequence 2 with other content", send(1, 2, 2, 3), codes.AlreadyExists, "")
+	refused(t, "sequence 1 again", send(1), codes.Aborted, "")
+	got, err := controlplanev1.NewPoolTrafficClient(f.conn).GetTraffic(ctx(t), &controlplanev1.GetTrafficRequest{})
+	fatal(t, err)
+	if got.Total.Attempts != 2 {
+		t.Errorf("got %v, want the attempts of the first two batches", got.Total)
+	}
+}

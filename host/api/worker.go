@@ -1,10 +1,10 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -167,56 +167,22 @@ func repeated(counters []*controlplanev1.RuntimeCounter) (i int, twice bool) {
 
 // ReportOutcomes takes a few batches of outcomes of one worker's session.
 func (s *WorkerControlPlane) ReportOutcomes(stream controlplanev1.WorkerControlPlane_ReportOutcomesServer) error {
-	resp := &controlplanev1.ReportOutcomesResponse{}
-	batches, err := s.takeBatches(stream, resp)
+	call := &outcomeCall{server: s, stream: stream}
+	err := call.receive()
+	err = cmp.Or(call.take(), err) // the batches that are left precede the one that failed
 	if totals := totalsOf(s.Fleet); totals != nil {
 		// This error comes first, because the worker must keep the batches.
-		if err := totals.Count(stream.Context(), batches); err != nil {
+		if err := totals.Count(stream.Context(), call.batches[:call.delivered]); err != nil {
 			return err
 		}
+	}
+	if errors.Is(err, errTooManyBatches) {
+		return refusal.New(refusal.Exhausted, "too many batches in one call (maximum %d); send the rest in a new call, after accepted sequence %d", limits.OutcomeBatches, call.accepted)
 	}
 	if err != nil {
 		return err
 	}
-	return stream.SendAndClose(resp)
-}
-
-// takeBatches receives a call's batches. It returns those that the worker will consider delivered,
-// also with an error.
-func (s *WorkerControlPlane) takeBatches(stream controlplanev1.WorkerControlPlane_ReportOutcomesServer, resp *controlplanev1.ReportOutcomesResponse) ([]*controlplanev1.OutcomeBatch, error) {
-	var taken []*controlplanev1.OutcomeBatch
-	var first *controlplanev1.OutcomeBatch
-	for {
-		b, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return taken, nil
-		}
-		if err != nil {
-			return taken, err
-		}
-		if len(taken) == limits.OutcomeBatches {
-			return taken, refusal.New(refusal.Exhausted, "too many batches in one call (maximum %d); send the rest in a new call, after accepted sequence %d", limits.OutcomeBatches, resp.AcceptedSequence)
-		}
-		if first == nil {
-			first = b
-		}
-		if err := s.checkBatch(first, b); err != nil {
-			return taken, err
-		}
-		if err := ownWorker(stream.Context(), b.WorkerId); err != nil {
-			return taken, err
-		}
-		accepted, err := s.Fleet.TakeOutcomes(stream.Context(), b)
-		if refusal.Is(err, refusal.Aborted) {
-			// A host accepted it before, but may have stopped before it stored the totals.
-			return append(taken, b), err
-		}
-		if err != nil {
-			return taken, err
-		}
-		taken = append(taken, b)
-		resp.AcceptedSequence = accepted
-	}
+	return stream.SendAndClose(&controlplanev1.ReportOutcomesResponse{AcceptedSequence: call.accepted})
 }
 
 func (s *WorkerControlPlane) checkBatch(first, b *controlplanev1.OutcomeBatch) error {

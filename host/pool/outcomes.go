@@ -2,6 +2,8 @@ package pool
 
 import (
 	"cmp"
+	"context"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,12 +11,86 @@ import (
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/pool/health"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/store"
 )
+
+// TakeOutcomes admits one batch of outcomes and returns the sequence that is accepted.
+// Outcomes are at least once: a new session may bring them again. Refusals:
+// Precondition, Aborted, AlreadyExists.
+func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch) (accepted uint64, err error) {
+	_, err = p.TakeOutcomeBatches(ctx, []*controlplanev1.OutcomeBatch{b})
+	return b.Sequence, err
+}
+
+// TakeOutcomeBatches is TakeOutcomes for one or more batches of one session, in one transaction.
+// It returns how many it accepted before the first that it rejected.
+func (p *Pool) TakeOutcomeBatches(ctx context.Context, batches []*controlplanev1.OutcomeBatch) (taken int, err error) {
+	digests, err := digestsOf(batches)
+	if err != nil {
+		return 0, err
+	}
+	worker, session := batches[0].WorkerId, batches[0].SessionId
+	var fresh []*controlplanev1.Outcome
+	var rejected error
+	err = p.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
+		taken, fresh, rejected = 0, fresh[:0], nil
+		if _, err := tx.GetMany(append(crewKeys(worker), outcomesKey(worker))...); err != nil {
+			return err
+		}
+		_, config, err := p.current(tx, worker, session)
+		if err != nil {
+			return err
+		}
+		fence := new(statev1.WorkerOutcomes)
+		if err := corruption.LoadOrEmpty(tx, outcomesKey(worker), fence); err != nil {
+			return err
+		}
+		moved := false
+		for i, b := range batches {
+			var replay bool
+			if replay, rejected = ownership.Outcomes(fence, session, b.Sequence, digests[i]); rejected != nil {
+				break
+			}
+			if !replay {
+				fresh, moved = append(fresh, b.Outcomes...), true
+			}
+			taken++
+		}
+		if !moved {
+			return nil
+		}
+		if err := store.Save(tx, outcomesKey(worker), fence); err != nil {
+			return err
+		}
+		return p.applyOutcomes(tx, config, worker, fresh)
+	})
+	if err != nil {
+		p.metrics.reported(err)
+		return 0, err
+	}
+	if len(fresh) > 0 {
+		p.traffic.add(worker, fresh)
+	}
+	p.metrics.reported(rejected)
+	return taken, rejected
+}
+
+func digestsOf(batches []*controlplanev1.OutcomeBatch) (digests [][]byte, err error) {
+	var encoded []byte
+	for _, b := range batches {
+		if encoded, err = (proto.MarshalOptions{Deterministic: true}).MarshalAppend(encoded[:0], b); err != nil {
+			return nil, err
+		}
+		digest := sha256.Sum256(encoded)
+		digests = append(digests, digest[:])
+	}
+	return digests, nil
+}
 
 // applyOutcomes updates the health of a worker's proxies from its traffic, and schedules
 // early checks of those that failed.

@@ -21,7 +21,7 @@ const (
 )
 
 // Totals returns the pool's traffic totals. host/api adds the batches that passed
-// [Pool.TakeOutcomes] to them, once for each call.
+// [Pool.TakeOutcomeBatches] to them, once for each call.
 func (p *Pool) Totals() *pooltotals.Totals { return p.totals }
 
 // expireTotals deletes old totals until ctx ends.

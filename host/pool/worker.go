@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/host/audit"
-	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/pool/ownership"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -351,44 +350,6 @@ func (p *Pool) auditDrains(tx store.Tx, actor, worker string, tickets []*statev1
 	return p.o.Audit.Append(tx, audit.PoolChain, audit.Entry{Kind: "pool.drain", Actor: actor, Detail: map[string]string{
 		"proxy_id": audit.Value(ids), "worker_id": worker, "assignment_epoch": audit.Value(epochs), "state": strings.TrimPrefix(state.String(), "STATE_"),
 	}})
-}
-
-// TakeOutcomes admits one batch of outcomes and returns the sequence that is accepted.
-// Outcomes are at least once: a new session may bring them again. Refusals:
-// Precondition, Aborted, AlreadyExists.
-func (p *Pool) TakeOutcomes(ctx context.Context, b *controlplanev1.OutcomeBatch) (accepted uint64, err error) {
-	bytes, err := proto.MarshalOptions{Deterministic: true}.Marshal(b)
-	if err != nil {
-		return 0, err
-	}
-	digest := sha256.Sum256(bytes)
-	var replay bool
-	err = p.o.Store.Update(ctx, store.Soft, func(tx store.Tx) error {
-		if _, err := tx.GetMany(append(crewKeys(b.WorkerId), outcomesKey(b.WorkerId))...); err != nil {
-			return err
-		}
-		_, config, err := p.current(tx, b.WorkerId, b.SessionId)
-		if err != nil {
-			return err
-		}
-		have := new(statev1.WorkerOutcomes)
-		if err := corruption.LoadOrEmpty(tx, outcomesKey(b.WorkerId), have); err != nil {
-			return err
-		}
-		replay, err = ownership.Outcomes(have, b.SessionId, b.Sequence, digest[:])
-		if err != nil || replay {
-			return err
-		}
-		if err := store.Save(tx, outcomesKey(b.WorkerId), have); err != nil {
-			return err
-		}
-		return p.applyOutcomes(tx, config, b.WorkerId, b.Outcomes)
-	})
-	if err == nil && !replay {
-		p.traffic.add(b.WorkerId, b.Outcomes)
-	}
-	p.metrics.reported(err)
-	return b.Sequence, err
 }
 
 // AcknowledgeDrain completes a drain by the worker's explicit word. The same again is

@@ -2635,7 +2635,8 @@ type OutcomeBatch struct {
 	Sequence  uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 in each session
 	Outcomes  []*Outcome             `protobuf:"bytes,4,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
 	// Set by a worker that marks its requests (Outcome.request). The value is random, not 0,
-	// and the same in all sessions that send from one queue.
+	// and the same in all sessions that send from one queue. The host applies such batches
+	// together, when the worker has closed its side of the stream.
 	QueueId uint64 `protobuf:"fixed64,5,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
 	// With queue_id, the number of outcomes that the queue accepted before this batch's first.
 	// The totals use it to count an outcome once, even if a new session sends it again.
