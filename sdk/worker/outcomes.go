@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -75,7 +76,10 @@ type outcomes struct {
 	totals atomic.Bool // a host has reported that it keeps traffic totals
 }
 
-const firstRing = 1024
+const (
+	firstRing = 1024
+	keptRing  = maxBatches * maxBatch // a busy worker would regrow it for every call
+)
 
 // Report queues an outcome for the host. It never blocks on the network.
 func (w *Worker) Report(o Outcome) {
@@ -125,8 +129,9 @@ func (q *outcomes) restart() {
 	q.inFlight = 0
 }
 
-// take returns a batch of the next outcomes that are in none, and counts them as in flight.
-func (q *outcomes) take(most int) *controlplanev1.OutcomeBatch {
+// take returns a batch of the next outcomes that are in none, and counts them as in flight. It
+// overwrites the spare messages before it allocates more.
+func (q *outcomes) take(most int, spare []*controlplanev1.Outcome) *controlplanev1.OutcomeBatch {
 	b := &controlplanev1.OutcomeBatch{QueueId: q.id}
 	q.mu.Lock()
 	if q.id != 0 {
@@ -137,11 +142,17 @@ func (q *outcomes) take(most int) *controlplanev1.OutcomeBatch {
 	q.mu.Unlock()
 
 	// Only done, which the same goroutine calls, writes to these slots.
-	messages := make([]controlplanev1.Outcome, n)
-	b.Outcomes = make([]*controlplanev1.Outcome, n)
-	for i := range n {
-		b.Outcomes[i] = &messages[i]
-		ring[(first+i)&(len(ring)-1)].fill(&messages[i])
+	spare = spare[:cap(spare)]
+	if len(spare) < n {
+		messages := make([]controlplanev1.Outcome, n)
+		spare = make([]*controlplanev1.Outcome, n)
+		for i := range spare {
+			spare[i] = &messages[i]
+		}
+	}
+	b.Outcomes = spare[:n]
+	for i, m := range b.Outcomes {
+		ring[(first+i)&(len(ring)-1)].fill(m)
 	}
 	return b
 }
@@ -154,7 +165,7 @@ func (q *outcomes) done(n int) {
 		*q.at(i) = Outcome{}
 	}
 	q.head, q.n, q.inFlight, q.reported = q.head+n, q.n-n, q.inFlight-n, q.reported+uint64(n)
-	if q.n == 0 && len(q.ring) > firstRing {
+	if q.n == 0 && len(q.ring) > keptRing {
 		q.ring, q.head = nil, 0 // what a burst needed
 	}
 }
@@ -207,6 +218,14 @@ type mailer struct {
 	sequence uint64
 	batches  []*controlplanev1.OutcomeBatch
 	avoid    int
+	spare    [][]*controlplanev1.Outcome // of acknowledged batches
+}
+
+func (m *mailer) takeSpare() (messages []*controlplanev1.Outcome) {
+	if n := len(m.spare); n > 0 {
+		messages, m.spare = m.spare[n-1], m.spare[:n-1]
+	}
+	return messages
 }
 
 // send sends what is queued, until that is done or a call fails.
@@ -216,7 +235,7 @@ func (m *mailer) send(ctx context.Context) error {
 		// Outcomes that arrive during the last call wait for the next send, or a busy worker
 		// would make one small call after another.
 		for len(m.batches) < maxBatches && !drained {
-			next := q.take(m.batch)
+			next := q.take(m.batch, m.takeSpare())
 			drained = len(next.Outcomes) < m.batch
 			if len(next.Outcomes) == 0 {
 				break
@@ -237,6 +256,7 @@ func (m *mailer) send(ctx context.Context) error {
 		n, count := 0, 0
 		for n < len(m.batches) && m.batches[n].GetSequence() <= accepted {
 			count += len(m.batches[n].GetOutcomes())
+			m.spare = append(m.spare, m.batches[n].Outcomes)
 			n++
 		}
 		q.done(count)
@@ -278,6 +298,7 @@ func (s *session) deliver(ctx context.Context, avoid int, batches []*controlplan
 	return accepted, h, err
 }
 
+// fill sets every field of m.
 func (o *Outcome) fill(m *controlplanev1.Outcome) {
 	m.ProxyId, m.Routing, m.TargetHost = o.ProxyID, o.Routing, text(o.TargetHost, maxHostName)
 	m.Stage, m.Success, m.ErrorClass, m.Status = o.Stage, o.Success, o.Class, httpStatus(o.Status)
@@ -302,5 +323,9 @@ func httpStatus(n int) uint32 {
 
 // text is a string that a message may have.
 func text(s string, most int) string {
-	return strings.ToValidUTF8(s[:min(len(s), most)], "")
+	s = s[:min(len(s), most)]
+	if utf8.ValidString(s) { // much faster
+		return s
+	}
+	return strings.ToValidUTF8(s, "")
 }

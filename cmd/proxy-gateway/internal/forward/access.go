@@ -50,10 +50,10 @@ func (c *client) report(o *worker.Outcome) {
 }
 
 // finish accounts for the current request, once.
-func (c *client) finish() { c.finishWith(nil) }
+func (c *client) finish() { c.finishWith(nil, time.Now()) }
 
 // finishWith is finish for a request whose last attempt ends with it. last may be nil.
-func (c *client) finishWith(last *worker.Outcome) {
+func (c *client) finishWith(last *worker.Outcome, now time.Time) {
 	if !c.unfinished {
 		return
 	}
@@ -62,7 +62,7 @@ func (c *client) finishWith(last *worker.Outcome) {
 	c.s.Stats.BytesDown.Add(c.conn.written)
 	switch {
 	case c.s.MarkRequests:
-		c.reportEnd(last)
+		c.reportEnd(last, now)
 	case last != nil:
 		c.report(last)
 	}
@@ -72,7 +72,7 @@ func (c *client) finishWith(last *worker.Outcome) {
 }
 
 // reportEnd reports the one outcome that corresponds to the request's access log entry.
-func (c *client) reportEnd(last *worker.Outcome) {
+func (c *client) reportEnd(last *worker.Outcome, now time.Time) {
 	o := c.withoutAttempt()
 	switch {
 	case last != nil:
@@ -84,6 +84,7 @@ func (c *client) reportEnd(last *worker.Outcome) {
 		o.Class, o.NoAttempt = controlplanev1.ErrorClass_ERROR_CLASS_CANCELED, false
 	}
 	o.Request, o.BytesUp, o.BytesDown = controlplanev1.Outcome_REQUEST_SERVED, c.sent, c.conn.written
+	o.At = now
 	if c.problem != "" {
 		o.Request = controlplanev1.Outcome_REQUEST_FAILED
 	}

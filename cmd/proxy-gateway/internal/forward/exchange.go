@@ -114,9 +114,10 @@ func (c *client) exchange() bool {
 	c.sent = w.conn.written
 	reusable := no == nil && !last.broken && up.whole.Load() && (up.done == nil || up.err == nil) &&
 		c.p.Persistent() && len(r.Buffered()) == 0 && w.lease != nil && w.lease.Reusable()
+	now := w.began.Add(time.Since(w.began)) // time.Now reads two clocks
 	if reusable {
 		c.use(nil)
-		c.s.idle.put(w.at, w.conn, w.reused)
+		c.s.idle.put(w.at, w.conn, w.reused, now)
 	} else {
 		_ = w.conn.Close()
 	}
@@ -127,7 +128,7 @@ func (c *client) exchange() bool {
 		}
 		return c.answer(no)
 	}
-	c.finish()
+	c.finishWith(nil, now)
 	switch {
 	case last.broken:
 		c.conn.reset()

@@ -105,8 +105,7 @@ func (p *idle) drop(at place, b *bucket, n int) {
 
 // put keeps a connection, or closes it when there is no use for it. reused reports that it
 // has served more than one request.
-func (p *idle) put(at place, s *stream, reused bool) {
-	now := time.Now()
+func (p *idle) put(at place, s *stream, reused bool, now time.Time) {
 	p.mu.Lock()
 	b := p.conns[at]
 	// Asked under the lock, so that a change of routes either is seen here or sees this.

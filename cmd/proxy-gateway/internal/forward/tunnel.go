@@ -49,7 +49,7 @@ func (c *client) endTunnel(w *way, class controlplanev1.ErrorClass) {
 	} else {
 		o := c.outcome(w, controlplanev1.Outcome_STAGE_TUNNEL, class, 0)
 		o.Connect = w.handshake
-		c.finishWith(&o)
+		c.finishWith(&o, o.At)
 	}
 	c.done(w)
 }
