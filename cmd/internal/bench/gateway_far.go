@@ -42,7 +42,7 @@ func asFar() { asReaders(farEnv, serveFar) }
 func serveFar(string) error {
 	runtime.GOMAXPROCS(1)
 	var addresses []string
-	for range farProxies + farOthers {
+	for i := range farProxies + farOthers {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
@@ -54,7 +54,7 @@ func serveFar(string) error {
 				if err != nil {
 					return
 				}
-				go farConn(c)
+				go farConn(c, i == 0)
 			}
 		}()
 	}
@@ -64,7 +64,7 @@ func serveFar(string) error {
 }
 
 // farConn serves one connection, of small requests that come one after the other.
-func farConn(c net.Conn) {
+func farConn(c net.Conn, first bool) {
 	defer func() { _ = c.Close() }()
 	buf, n := make([]byte, 4<<10), 0
 	for {
@@ -82,8 +82,11 @@ func farConn(c net.Conn) {
 		head := buf[:end+4]
 		connect := bytes.HasPrefix(head, []byte("CONNECT "))
 		host := hostOf(head)
+		crawled := crawlResponse(host, first)
 		var err error
 		switch {
+		case crawled != "":
+			_, err = io.WriteString(c, crawled)
 		case host == authHost:
 			_, err = io.WriteString(c, "HTTP/1.1 407 Proxy Authentication Required\r\nProxy-Authenticate: Basic realm=\"up\"\r\nContent-Length: 0\r\n\r\n")
 		case host == refuseHost:

@@ -19,7 +19,7 @@ const loadEnv = "DODONA_BENCH_LOAD"
 // order is what the process of the clients is told to do, as a line of JSON; it answers
 // with one, an outcome.
 type order struct {
-	Do    string        // get, exchange, connect: open so many clients; idle: so many tunnels; go; end
+	Do    string        // get, exchange, connect, crawl: open so many clients; idle: so many tunnels; go; end
 	Proxy string        // its address
 	Conns int           // clients
 	For   time.Duration // of go
@@ -81,7 +81,9 @@ func (l *load) follow(o order) (outcome, error) {
 
 // open opens the clients one by one and warms them up.
 func (l *load) open(o order) error {
-	ops := map[string]func(*loadClient) error{"get": (*loadClient).get, "exchange": (*loadClient).exchange, "connect": (*loadClient).connect, "idle": nil}
+	ops := map[string]func(*loadClient) error{
+		"get": (*loadClient).get, "exchange": (*loadClient).exchange, "connect": (*loadClient).connect, "crawl": (*loadClient).crawl, "idle": nil,
+	}
 	do, known := ops[o.Do]
 	if !known {
 		return fmt.Errorf("unknown operation %q", o.Do)
@@ -92,7 +94,7 @@ func (l *load) open(o order) error {
 		l.clients = append(l.clients, c)
 		var err error
 		switch o.Do {
-		case "get":
+		case "get", "crawl":
 			err = c.dial()
 		case "exchange", "idle":
 			err = c.open(echoHost)

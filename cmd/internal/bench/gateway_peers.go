@@ -21,7 +21,7 @@ const referenceEnv = "DODONA_BENCH_REFERENCE"
 // by itself, and keeps as many connections to them as there are clients.
 
 func (s *stage) startGateway(id, address, admin string) (pid int, stop func(), err error) {
-	config, err := s.file("gateway.yaml", "controlPlane: {tls: {mode: disabled}}\ngateway:\n  upstreams: {allow: [loopback]}\n  limits: {drain: 1s}\n")
+	config, err := s.file("gateway.yaml", "controlPlane: {tls: {mode: disabled}}\ngateway:\n  banScope: site\n  upstreams: {allow: [loopback]}\n  limits: {drain: 1s}\n")
 	if err != nil {
 		return 0, nil, err
 	}
