@@ -119,6 +119,7 @@ gateway:
   # The gateway section of its configuration file; requires clients, or anybody: true.
   #   secrets: [crawler]
   #   config:
+  #     banScope: site
   #     clients: [{name: crawler, passwordFile: /etc/dona/secrets/crawler/password}]
   config: {}
   service: {type: ClusterIP, annotations: {}}
