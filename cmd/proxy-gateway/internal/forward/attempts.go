@@ -18,13 +18,11 @@ import (
 
 // attempts is the state of one request across the proxies that it tries.
 type attempts struct {
-	query      worker.Request
-	routing    *worker.Routing
-	addresses  []netip.AddrPort // with pinned resolution
-	replayable bool             // safe to send again after it may have been delivered
+	query     worker.Request
+	routing   *worker.Routing
+	addresses []netip.AddrPort // with pinned resolution
 
 	count    int
-	ipv6Only bool     // the target has no IPv4 address
 	tried    []string // proxies that failed
 	failures []outlier.Failure
 	trial    outlier.Trial
@@ -34,14 +32,16 @@ type attempts struct {
 	unable   []string                // sorted IDs of proxies that cannot reach the target
 	detour   *outlier.Detour         // of the current pick
 	page     uint64                  // a hash of the method and path
-	picky    bool                    // the current pick accepts only preferred proxies
 	next     Lease                   // reserved for the next attempt
 	last     *refusal                // the response if no further attempt succeeds
 
 	failedAttempt int // the count at the latest failure
 
-	abandoned bool // the client gave up, and the current attempt has been reported
-	unlisted  bool // the proxy that failed last is about to be replaced
+	replayable bool // safe to send again after it may have been delivered
+	ipv6Only   bool // the target has no IPv4 address
+	picky      bool // the current pick accepts only preferred proxies
+	abandoned  bool // the client gave up, and the current attempt has been reported
+	unlisted   bool // the proxy that failed last is about to be replaced
 }
 
 const capacityAdvice = "to allow more connections to each, raise --capacity of dona pool serve, or capacityPerProxy of the upstream"

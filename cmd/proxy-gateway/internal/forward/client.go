@@ -24,8 +24,6 @@ type client struct {
 	p    wire.Response
 	ip   string // where the connection comes from
 
-	socks    bool                      // the client speaks SOCKS5
-	excess   bool                      // over the connection limit
 	response wire.Reader               // of the upstream connection in use
 	header   func(name string) string  // looks up a header of q
 	accept   func(proxyID string) bool // accepts, allocated on first use
@@ -33,17 +31,20 @@ type client struct {
 	attempts
 	summary
 
+	// Small fields are grouped, because each idle tunnel keeps this struct.
+	socks  bool // the client speaks SOCKS5
+	excess bool // over the connection limit
+	gone   bool // closed; guarded by mu
+	state  atomic.Int32
 	handed atomic.Bool // the connection is a tunnel's, which ends it
 	leave  atomic.Bool // no request is taken after this one
 
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
-	state  atomic.Int32
 
 	mu     sync.Mutex
 	other  net.Conn // the upstream connection in use
 	leased []string // IDs of the proxies in use; two during a retry
-	gone   bool
 }
 
 // What a connection is at.

@@ -20,20 +20,20 @@ var pageSeed = maphash.MakeSeed()
 
 // way is an open connection on which the request goes to its target.
 type way struct {
-	conn     *stream
-	routing  string
-	binding  *binding // that counts this attempt as a use
-	lease    Lease    // nil = without a proxy
-	at       place    // where the connection is kept afterwards
-	to       target.Target
-	absolute bool
-	reused   bool
-	began    time.Time
+	conn    *stream
+	routing string
+	binding *binding // that counts this attempt as a use
+	lease   Lease    // nil = without a proxy
+	at      place    // where the connection is kept afterwards
+	to      target.Target
+	began   time.Time
 
+	absolute  bool
+	reused    bool
+	failed    controlplanev1.ErrorClass // of a tunnel without a valid reply
 	hurried   bool                      // the proxy is distrusted, and another takes over after client.patience
 	proved    bool                      // the target's data came back
 	handshake time.Duration             // of a tunnel
-	failed    controlplanev1.ErrorClass // of a tunnel without a valid reply
 }
 
 // connected records the duration of a tunnel's handshake.

@@ -200,10 +200,6 @@ func TestFailuresStopWhileOneProxyWorks(t *testing.T) {
 		if random.IntN(2) == 0 {
 			slices.Sort(order) // neighbors
 		}
-		fixedFirstPick := strategy == donav1.Algorithm_ALGORITHM_TIERED || strategy == donav1.Algorithm_ALGORITHM_CONSISTENT_HASH
-		if mode.method == "POST" && fixedFirstPick {
-			e.mode.method = "PUT" // without a retry, no other proxy would ever be tried
-		}
 		for _, i := range order[:bad] {
 			e.refused[i].Store(true)
 		}

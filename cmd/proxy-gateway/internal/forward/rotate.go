@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/proxy-gateway/internal/outlier"
 	"github.com/dodona-project/dodona/sdk/worker"
+	"github.com/dodona-project/dodona/sdk/worker/target"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
 
@@ -30,12 +31,15 @@ func (c *client) rotate(routing *worker.Routing) (Lease, shortage) {
 	if c.ipv6Only || c.q.Target.Addr.Is6() {
 		c.unable = routing.IPv4Only
 	}
-	if !first {
-		if lease := c.takeDetour(routing); lease != nil {
-			return lease, 0
-		}
-	}
 	var lease Lease
+	if !first {
+		lease = c.takeDetour(routing)
+	} else if !retryable || c.s.Limits.Retries < 0 {
+		lease = c.avoidStuck(routing)
+	}
+	if lease != nil {
+		return lease, 0
+	}
 	full, excludes := false, len(c.advice.Avoid)+len(c.banned)+len(c.siteBans)+len(c.unable) > 0
 	if c.accept == nil && (excludes || c.advice.Selective()) {
 		c.accept = c.accepts
@@ -81,6 +85,28 @@ func (c *client) takeDetour(routing *worker.Routing) (lease Lease) {
 	c.detour = nil
 	if lease == nil && !known {
 		c.s.outliers.Reopen(detour)
+	}
+	return lease
+}
+
+// avoidStuck picks the proxy for a request without retries, if some keep failing its page.
+func (c *client) avoidStuck(routing *worker.Routing) (lease Lease) {
+	to := c.q.Target
+	if len(c.addresses) > 0 {
+		to = target.Target{Addr: c.addresses[0].Addr(), Port: c.addresses[0].Port()}
+	}
+	stuck := c.s.outliers.Stuck(routing, c.kind(), to, c.page)
+	if len(stuck) == 0 {
+		return nil
+	}
+	stuck = append(stuck, c.tried...)
+	c.picky = c.advice.Selective()
+	if c.picky {
+		lease, _ = c.s.Routes.Pick(routing, &c.query, stuck, c.accepts)
+	}
+	c.picky = false
+	if lease == nil {
+		lease, _ = c.s.Routes.Pick(routing, &c.query, stuck, c.accepts)
 	}
 	return lease
 }

@@ -25,14 +25,14 @@ type stream struct {
 	secure *secureConn  // Conn itself, if it is a client's TLS connection
 	tcp    tcpConn      // what carries Conn, if that is TCP
 
-	limit time.Duration // of each read, or of all of them together
-	whole bool          // all together, from the first one that waits
-	armed bool          // with whole: the first one has been
+	limit   time.Duration // of each read, or of all of them together
+	aborted atomic.Bool
+	whole   bool // all together, from the first one that waits
+	armed   bool // with whole: the first one has been
 
 	readBy, writeBy time.Time // the deadlines that are set
 	writeLimit      time.Duration
 	written         int64 // bytes, for the access log
-	aborted         atomic.Bool
 }
 
 func newStream(conn net.Conn, write time.Duration) *stream {

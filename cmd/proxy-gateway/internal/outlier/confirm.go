@@ -13,6 +13,7 @@ const (
 	confirmWithin = 30 * time.Second // for another proxy to reach the target of a failure
 	crowd         = 8                // so many suspects suggest an outage of the target
 	enoughPages   = 3                // that fail through one proxy and no other, to rule out the page
+	stuckAfter    = 2                // failures without a second opinion
 
 	maxSuspectsPerTarget = 64
 	maxSuspects          = 8192
@@ -40,7 +41,27 @@ type suspect struct {
 
 // refutedBy reports whether a success through another proxy shows that the suspect is at fault.
 func (s *suspect) refutedBy(res *Result) bool {
-	return (s.anyPage || slices.Contains(s.pages, res.Page)) && !(s.excused && s.outlasted)
+	evaluated := s.excused && s.outlasted
+	return !evaluated && s.failed(res.Page)
+}
+
+func (s *suspect) failed(page uint64) bool { return s.anyPage || slices.Contains(s.pages, page) }
+
+// Stuck lists the proxies that keep failing a page while no other reaches its target. A request that
+// cannot be retried should use another, or a strategy that always picks them would never find out.
+func (d *Detector) Stuck(routing *worker.Routing, kind Kind, to target.Target, page uint64) (proxyIDs []string) {
+	if !d.tracking.Load() {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, s := range d.unconfirmed[place{routing.Name, kind, to}] {
+		repeated := s.count >= stuckAfter || s.excused
+		if repeated && !s.outlasted && s.failed(page) {
+			proxyIDs = append(proxyIDs, s.last.ProxyID)
+		}
+	}
+	return proxyIDs
 }
 
 // suspect keeps a failure until another request shows whether its page works.

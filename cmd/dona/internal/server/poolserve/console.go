@@ -93,7 +93,9 @@ func (c *console) gatewayLine(line string) {
 				c.endpoints.SOCKSListen = strings.Trim(value, `"`)
 			}
 		}
-	case !strings.HasPrefix(entry, "INFO"), strings.HasPrefix(entry, `INFO msg="TLS certificate reloaded"`), strings.HasPrefix(entry, `INFO msg="client reported a ban"`):
+	case strings.HasSuffix(entry, " scope=site"): // a crawl can be banned by any number of sites
+		c.stateChange("gateway: " + entry)
+	case !strings.HasPrefix(entry, "INFO"), strings.HasPrefix(entry, `INFO msg="TLS certificate reloaded"`):
 		c.out.Progress("gateway: " + entry)
 	}
 }
