@@ -85,7 +85,7 @@ var jobs = append([]job{
 	{"checker", "checking 10,000 proxies every 30 s with real host and checker processes", only(checkerJob), false},
 	{"gateway", "proxy-gateway vs. other forward proxies, using the same upstream proxies", gatewayJob, true},
 	{"gateways", "CPU per keep-alive request with one and with four gateways on one host", gatewaysJob, false},
-	{"crawl", "a gateway's memory and metric series in a crawl of a million sites", crawlJob, true},
+	{"crawl", "a gateway's memory and metric series in a crawl of a million sites", crawlJob, false},
 	{"proxy", "dona proxy vs. other reverse proxies during a rollout, 1 KiB responses", proxyJob, false},
 	{"page", "a first visit to a page of 676 KB through compressing proxies", only(pageJob), false},
 	{"compare", "dona compare without a browser vs. curl, for pages of 20 KB from nginx", only(compareJob), false},
