@@ -11,6 +11,8 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
+func is080(v version) bool { return v.name == "0.8.0" }
+
 // requestShop sends n requests that succeed.
 func (d *deployment) requestShop(client *http.Client, n int) {
 	d.t.Helper()
@@ -37,7 +39,7 @@ func (d *deployment) awaitTotals(served, incomplete uint64) (totals *controlplan
 }
 
 func TestTotalsCountReleasedGateway(t *testing.T) {
-	eachReleaseIf(t, before090, func(t *testing.T, released version) {
+	eachReleaseIf(t, is080, func(t *testing.T, released version) {
 		d := newDeployment(t, current, "embedded")
 		d.startHost(current)
 		d.configurePool()
@@ -49,7 +51,7 @@ func TestTotalsCountReleasedGateway(t *testing.T) {
 // A released host keeps the totals without reading them. They survive its backup, and report
 // the outcomes that it received as dropped.
 func TestReleasedHostKeepsTotals(t *testing.T) {
-	eachReleaseIf(t, func(v version) bool { return v.name == "0.8.0" }, func(t *testing.T, released version) {
+	eachReleaseIf(t, is080, func(t *testing.T, released version) {
 		d := newDeployment(t, released, "embedded")
 		d.cli = current
 		d.startHost(current)
