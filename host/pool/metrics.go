@@ -143,6 +143,9 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 	for _, stage := range []controlplanev1.DrainTicket_State{ownership.Pending, ownership.Bound} {
 		gauge(m.drains, float64(c.drains[stage]), strings.ToLower(strings.TrimPrefix(stage.String(), "STATE_")))
 	}
+	if len(c.proxies) == 0 {
+		gauge(m.banned, 0, "(none)")
+	}
 	for _, u := range c.proxies {
 		gauge(m.entries, float64(u.Source.GetAccepted()), u.Upstream, "accepted")
 		gauge(m.entries, float64(u.Source.GetRejected()), u.Upstream, "rejected")

@@ -21,7 +21,8 @@ func TestOperatorSeesBansAndExtractsOtherProxies(t *testing.T) {
 	p := startPool(t)
 	var refused, accepted []string
 	for i, s := range p.proxies() {
-		if address := addressOf(s.Proxy); i%proxiesPerUpstream == 0 {
+		address := addressOf(s.Proxy)
+		if i%proxiesPerUpstream == 0 {
 			accepted = append(accepted, address)
 		} else {
 			refused = append(refused, address)

@@ -85,7 +85,7 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 		counter(bansDesc, c[bans], name)
 		counter(bytesDesc, c[bytesUp], name, "up")
 		counter(bytesDesc, c[bytesDown], name, "down")
-		to <- prometheus.MustNewConstSummary(latencyDesc, c[latencyCount], float64(c[latencyMs])/1000, nil, name)
+		to <- prometheus.MustNewConstHistogram(latencyDesc, c[latencyCount], float64(c[latencyMs])/1000, nil, name)
 	}
 	for name, c := range clients {
 		counter(clientRequestsDesc, c[requests], name)
