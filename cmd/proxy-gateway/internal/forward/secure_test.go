@@ -87,7 +87,8 @@ func TestTLSBodies(t *testing.T) {
 	page := strings.Repeat("x", 1<<20)
 	long := fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(page), page)
 	truncated := "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nX: close-after\r\n\r\n1\r\nx\r\n"
-	conn, in := secure(start(t, nil, through(t, scripted(t, long, ok, truncated).Server))).connect()
+	s := secure(start(t, nil, through(t, scripted(t, long, ok, truncated).Server)))
+	conn, in := s.connect()
 	if got := talk(t, conn, in, http.MethodGet, getShop); got.body != page {
 		t.Errorf("downloaded %d bytes, %v", len(got.body), got.err)
 	}
@@ -95,6 +96,7 @@ func TestTLSBodies(t *testing.T) {
 	if got := talk(t, conn, in, http.MethodPost, upload); got.status != 200 {
 		t.Errorf("upload: %+v", got)
 	}
+	conn, in = s.connect() // the gateway may close after a fast response to an upload
 	// For HTTP/1.0, only the end of the connection delimits the body.
 	_, _ = io.WriteString(conn, "GET http://shop.example/ HTTP/1.0\r\n\r\n")
 	if got, err := io.ReadAll(in); err == nil {
