@@ -29,7 +29,8 @@ func TestSavesThatFailOnAPathForEachUserAreNotPromoted(t *testing.T) {
 	for seed := range uint64(6) {
 		c := scenario{trace: publicPages, release: ownNotes(failsToSave), rehearse: true, settings: asNewSite, seed: seed, rate: 0.3, before: 5 * time.Minute}
 		c.run(t, func(t *testing.T, s *simulation) {
-			if status := s.replay(20 * time.Minute); s.count(rollout.Promote) > 0 {
+			status := s.replay(20 * time.Minute)
+			if s.count(rollout.Promote) > 0 {
 				t.Errorf("seed %d: promoted: %s", seed, status.Reason)
 			}
 		})
@@ -40,8 +41,9 @@ func TestHoldForFailuresEndsWhenTheyDo(t *testing.T) {
 	thin := onCanary(func(x *exchange) { x.failIf(x.client != ownRequest && x.dice < 0.15) })
 	c := scenario{trace: publicPages, release: ownNotes(thin), rehearse: true, settings: asNewSite, seed: 2, rate: 1, before: 5 * time.Minute}
 	c.run(t, func(t *testing.T, s *simulation) {
-		status := s.replayWhile(4*time.Minute, func() bool { return s.count(rollout.Held) == 0 })
-		if !regexp.MustCompile(`requests failed on v2, and 0 of \d+ on v1`).MatchString(status.Reason) {
+		reason := regexp.MustCompile(`sampled requests failed on v2, and 0 of \d+ on v1`)
+		status := s.replayWhile(5*time.Minute, func() bool { return !reason.MatchString(s.detail().Status.Reason) })
+		if !reason.MatchString(status.Reason) {
 			t.Fatalf("got %s: %s", status.State, status.Reason)
 		}
 		s.release.respond = nil
@@ -50,8 +52,9 @@ func TestHoldForFailuresEndsWhenTheyDo(t *testing.T) {
 }
 
 func TestThinFailuresAfterThePromotionAreALastingWarning(t *testing.T) {
-	for _, gate := range []string{"", "sequential"} {
-		scenario{gate: gate, notSticky: gate != "", settings: withStandby, rate: 3, clients: 20, before: 5 * time.Minute}.run(t, func(t *testing.T, s *simulation) {
+	// The older gates have a limit of 5%, and their callers report no samples after the promotion.
+	for gate, rate := range map[string]float64{"": 3, "sequential": 20} {
+		scenario{gate: gate, notSticky: gate != "", settings: withStandby, rate: rate, clients: 20, before: 5 * time.Minute}.run(t, func(t *testing.T, s *simulation) {
 			s.expect(time.Hour, promoted, "")
 			s.release.respond = onCanary(func(x *exchange) { x.failIf(x.dice < 0.1) })
 			s.sendTraffic(4*time.Minute, always)
