@@ -452,7 +452,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 	}
 	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
 		end := variants.Ending{WasDeferred: s.state.deferred != 0, FailureLimit: s.state.Plan.rules().FailureLimit(s.counts, len(next.Accepted) > 0)}
-		end.Rates = s.state.Plan.rules().RatesAtEnd(s.counts, s.state.usual)
+		end.Rates = s.state.Plan.rules().RatesAtEnd(s.counts, s.state.usual, c.o.WallClock())
 		end.Forced = s.evidence.Op == PromoteAll
 		end.GateReplaced = s.state.input(s.evidence, s.now).Comparison.Replaced || c.gateReplaced()
 		if err := c.variants.TrackRollout(tx, next, end); err != nil {

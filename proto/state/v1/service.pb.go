@@ -1873,10 +1873,11 @@ func (x *VariantRecord) GetRates() *FailureRates {
 
 // FailureRates compares a standby's failures before the promotion with those of its successor.
 type FailureRates struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	OldFailed  uint64                 `protobuf:"varint,1,opt,name=old_failed,json=oldFailed,proto3" json:"old_failed,omitempty"`
-	OldCalls   uint64                 `protobuf:"varint,2,opt,name=old_calls,json=oldCalls,proto3" json:"old_calls,omitempty"`
-	ErrorLimit float64                `protobuf:"fixed64,3,opt,name=error_limit,json=errorLimit,proto3" json:"error_limit,omitempty"` // the rollout's own; 0 = none
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	OldFailed    uint64                 `protobuf:"varint,1,opt,name=old_failed,json=oldFailed,proto3" json:"old_failed,omitempty"`
+	OldCalls     uint64                 `protobuf:"varint,2,opt,name=old_calls,json=oldCalls,proto3" json:"old_calls,omitempty"`
+	ErrorLimit   float64                `protobuf:"fixed64,3,opt,name=error_limit,json=errorLimit,proto3" json:"error_limit,omitempty"`      // the rollout's own; 0 = none
+	PromotedUnix int64                  `protobuf:"varint,9,opt,name=promoted_unix,json=promotedUnix,proto3" json:"promoted_unix,omitempty"` // by the host's wall clock
 	// These are set with failing_successor, unless that has a failing_symptom.
 	Failed        uint64 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Calls         uint64 `protobuf:"varint,5,opt,name=calls,proto3" json:"calls,omitempty"`
@@ -1934,6 +1935,13 @@ func (x *FailureRates) GetOldCalls() uint64 {
 func (x *FailureRates) GetErrorLimit() float64 {
 	if x != nil {
 		return x.ErrorLimit
+	}
+	return 0
+}
+
+func (x *FailureRates) GetPromotedUnix() int64 {
+	if x != nil {
+		return x.PromotedUnix
 	}
 	return 0
 }
@@ -3040,13 +3048,14 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
 	"\x0eSTAGE_RETIRING\x10\x02\x12\x11\n" +
-	"\rSTAGE_RETIRED\x10\x03\"\xec\x01\n" +
+	"\rSTAGE_RETIRED\x10\x03\"\x91\x02\n" +
 	"\fFailureRates\x12\x1d\n" +
 	"\n" +
 	"old_failed\x18\x01 \x01(\x04R\toldFailed\x12\x1b\n" +
 	"\told_calls\x18\x02 \x01(\x04R\boldCalls\x12\x1f\n" +
 	"\verror_limit\x18\x03 \x01(\x01R\n" +
-	"errorLimit\x12\x16\n" +
+	"errorLimit\x12#\n" +
+	"\rpromoted_unix\x18\t \x01(\x03R\fpromotedUnix\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x14\n" +
 	"\x05calls\x18\x05 \x01(\x04R\x05calls\x12\x18\n" +
 	"\asampled\x18\x06 \x01(\bR\asampled\x12\x1f\n" +

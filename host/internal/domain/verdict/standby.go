@@ -40,12 +40,12 @@ func (p Plan) FailureLimit(counts *statev1.StepCounts, accepted bool) float64 {
 
 // RatesAtEnd returns what a promoted variant's failures are compared with. before has stable's calls
 // before the rollout, and may be nil.
-func (p Plan) RatesAtEnd(counts *statev1.StepCounts, before *statev1.Histogram) *statev1.FailureRates {
+func (p Plan) RatesAtEnd(counts *statev1.StepCounts, before *statev1.Histogram, wall time.Time) *statev1.FailureRates {
 	if len(p.Spec.GetFailureStatuses())+len(p.Spec.GetSuccessStatuses()) > 0 {
 		before = nil // failures meant something else then
 	}
 	old := tally.Unanswered(tally.Sum(before, counts.GetEarlierStable(), counts.GetStable()))
-	rates := &statev1.FailureRates{OldFailed: old.Bad, OldCalls: old.Total}
+	rates := &statev1.FailureRates{OldFailed: old.Bad, OldCalls: old.Total, PromotedUnix: wall.Unix()}
 	if !p.noErrorLimit {
 		rates.ErrorLimit = float64(LimitOf(p.Spec).BasisPoints()) / units.FullShare
 	}
@@ -124,7 +124,7 @@ func (s Successor) Fails(now time.Time) (*statev1.FailureRates, bool) {
 	}
 	calls, began, sampled := s.failingCalls(counted)
 	rates := &statev1.FailureRates{
-		OldFailed: was.GetOldFailed(), OldCalls: was.GetOldCalls(), ErrorLimit: was.GetErrorLimit(),
+		OldFailed: was.GetOldFailed(), OldCalls: was.GetOldCalls(), ErrorLimit: was.GetErrorLimit(), PromotedUnix: was.GetPromotedUnix(),
 		Failed: calls.Bad, Calls: calls.Total, Sampled: sampled, Spread: calls.Bad > 0 && s.failsElsewhere(began),
 	}
 	// Once the rate has exceeded that limit, tests may have lowered it.
@@ -137,7 +137,8 @@ func (s Successor) Fails(now time.Time) (*statev1.FailureRates, bool) {
 // sooner on a busy service, and the sample covers enough time for a quiet one.
 func (s Successor) failingCalls(counted timeline) (_ tally.Rate, began int64, sampled bool) {
 	latest, p := counted[0].second, probe{symptom: classify.Failure, accepted: s.Accepted}
-	all := Observations(s.Window.GetObservations())
+	// The steps have compared its earlier failures with stable's of the same time.
+	all := Observations(s.Window.GetObservations()).since(s.Standby.GetRates().GetPromotedUnix() - briefSeconds)
 	p.ignoresAccepted = !s.ByClient || s.acceptsAll()
 	countsAccepted := !p.ignoresAccepted && slices.ContainsFunc(s.Accepted, isFailureOfRoute)
 	period := s.failingPeriod(counted, latest)
