@@ -24,6 +24,11 @@ const (
 	urgentSeconds  = 10
 	urgentFailures = 10
 
+	// The failures of one stall begin within stallSeconds. If those are most of them, and at least
+	// stallFailures, the others must be a proof by themselves.
+	stallSeconds  = 5
+	stallFailures = 5
+
 	// If a crowd has had server errors, any client's request to the old version is a control.
 	crowd = 5
 )
@@ -103,6 +108,15 @@ type experiment struct {
 	Counts
 	alternations int
 	seconds      uint32
+	stalled      int // the most failures within stallSeconds
+}
+
+// withoutStall returns the counts that remain if one stall may have caused most failures.
+func (x experiment) withoutStall() Counts {
+	if x.stalled >= stallFailures && 2*x.stalled > x.Failed {
+		x.Failed -= x.stalled
+	}
+	return x.Counts
 }
 
 func (h history) experiment() (x experiment) {
@@ -110,6 +124,7 @@ func (h history) experiment() (x experiment) {
 	var began uint32
 	tried := map[uint32]bool{} // the pages on which the old version has responded
 	oldWorked := false
+	var latest []uint32 // when the failures of the last stallSeconds began
 	for _, e := range h.entries {
 		if e.is(onOld) {
 			if len(tried) == 0 {
@@ -127,6 +142,8 @@ func (h history) experiment() (x experiment) {
 			continue
 		}
 		x.Counts, x.seconds = all, e.second-began
+		latest = append(slices.DeleteFunc(latest, func(second uint32) bool { return e.second-second >= stallSeconds }), e.second)
+		x.stalled = max(x.stalled, len(latest))
 		if oldWorked {
 			x.alternations++
 		}
@@ -156,6 +173,9 @@ func (h history) proves(runStart int, immediate, retriesCount bool) bool {
 		urgent := immediate || x.Failed >= urgentFailures && x.seconds >= urgentSeconds
 		lasted := x.seconds >= lastingSeconds || urgent && oldFailures == 0
 		repeated := lasted && x.alternations >= minAlternations
+		if !immediate {
+			x.Counts = x.withoutStall()
+		}
 		if repeated && x.oldIsMuchBetter() && x.chance() <= limit {
 			return true
 		}

@@ -20,10 +20,13 @@ const (
 	// suspectSurprise takes two failures among about 15 calls. Such a hold ends within a minute if no more follow.
 	suspectSurprise = 3
 
+	// Failures that are over within briefSeconds may be any mishap.
+	briefSeconds = 45
+
 	// The failures have ended once later calls differ from them with recoveredSurprise. Where calls are too
-	// few for that, they have ended after a pause as long as they lasted, within these bounds.
+	// few for that, they have ended after a pause, which is longer if they have lasted.
 	recoveredSurprise = 8
-	minPause          = time.Minute
+	briefPause        = time.Minute
 	maxPause          = 10 * time.Minute
 )
 
@@ -96,6 +99,10 @@ func (o Observations) since(second int64) Observations {
 	return o.where(func(call *statev1.Observation) bool { return call.Second >= second })
 }
 
+func (o Observations) until(second int64) Observations {
+	return o.where(func(call *statev1.Observation) bool { return call.Second <= second })
+}
+
 func (t timeline) sum() (r tally.Rate) {
 	for _, calls := range t {
 		r = r.Plus(calls.Rate)
@@ -154,8 +161,8 @@ func (t timeline) sinceRecovery(tolerated tolerance, now int64) (recovered timel
 
 // pausedUntil reports whether a period that ends with a failure is long enough ago.
 func (t timeline) pausedUntil(now int64) bool {
-	lasted, paused := time.Duration(t[0].second-t.began())*time.Second, time.Duration(now-t[0].second)*time.Second
-	return paused >= min(max(lasted, minPause), maxPause)
+	paused := time.Duration(now-t[0].second) * time.Second
+	return paused >= maxPause || paused >= briefPause && !t.lasts()
 }
 
 // worstBurst returns the consecutive seconds with the most bad calls, and the later ones.
@@ -170,6 +177,12 @@ func (t timeline) worstBurst(seconds int64) (burst, later timeline) {
 		}
 	}
 	return burst, later
+}
+
+// lasts reports whether a period's failures are more than brief.
+func (t timeline) lasts() bool {
+	burst, _ := t.worstBurst(briefSeconds)
+	return t.sum().Bad >= burst.sum().Bad+minBad
 }
 
 // latestFailure returns its Unix second, or 0.

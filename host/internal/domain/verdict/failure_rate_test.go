@@ -29,6 +29,25 @@ func failingUsers(onCanary, onStable int) func(*Input) {
 	}
 }
 
+func TestSharedOutageDoesNotEndAHold(t *testing.T) {
+	in := healthy(t, comparison.Gate, "")
+	in.FirstStepStarted, in.Traffic.Second = now.Add(-time.Hour), now.Unix()
+	for i := range int64(150) {
+		observe := func(fails bool) *statev1.Observation {
+			call := &statev1.Observation{Second: now.Unix() - 149 + i, Client: uint32(1 + i), Compared: true}
+			if outage := i >= 81 && i < 120; fails || outage {
+				call.Symptom = StoredSymptom(classify.Failure)
+			}
+			return call
+		}
+		in.Traffic.CanaryCalls = append(in.Traffic.CanaryCalls, observe(i%10 == 0))
+		in.Traffic.StableCalls = append(in.Traffic.StableCalls, observe(false))
+	}
+	if got, want := in.describeFailures(), "9 of 81 sampled requests failed on v2, and 0 of 81 on v1; users affected: 9"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // abandoning has callers give up on all of the canary's calls, in the first seconds of the step's latest ones.
 func abandoning(seconds, stalled int) func(*Input) {
 	return func(in *Input) {

@@ -20,6 +20,11 @@ const (
 	accessCalls    = 20
 	minRefusals    = 4
 	minAccessCalls = 4
+
+	// doubtSeconds is how long a canary whose failures have lasted must look no worse than stable.
+	doubtSeconds = 30
+	// outageMargin is how many seconds longer an outage may last than stable's sampled calls show.
+	outageMargin = 10
 )
 
 // refusals are the symptoms of a version that has lost its sessions, its routes or its credentials.
@@ -47,19 +52,55 @@ func (in *Input) describeFailures() string {
 		return ""
 	}
 	canary := t.CanaryCalls.since(max(in.firstStepSecond(), t.WarmupEnd)).where((*statev1.Observation).GetCompared)
-	witnesses, _ := p.withoutWorstClient(canary)
-	latestOnStable, _ := t.StableCalls.latest(persistentCalls, persistentSeconds)
-	period := p.sampledCalls(witnesses).failingPeriod(toleranceFor(p.rate(latestOnStable).Value()), t.Second)
-	if period == nil || t.Second-period.latestFailure() > int64(maxPause.Seconds()) {
-		return ""
+	canary, stable := p.withoutOutages(canary, t.StableCalls)
+	period := p.worsePeriod(canary, stable, t.Second)
+	if period == nil {
+		// One lucky moment must not promote a lasting fault.
+		canary, stable = canary.until(t.Second-doubtSeconds), stable.until(t.Second-doubtSeconds)
+		period = p.worsePeriod(canary, stable, t.Second)
+		if !period.lasts() {
+			return ""
+		}
 	}
-	onStable := p.rate(t.StableCalls.since(period.began()))
-	if !toleranceFor(onStable.Value()).exceededBy(period.sum()) {
-		return ""
-	}
-	canary = canary.since(period.began())
+	canary, stable = canary.since(period.began()), stable.since(period.began())
 	_, users, _ := p.byClient(canary)
-	return fmt.Sprintf("%s sampled requests failed on %s, and %s on %s; users affected: %d", p.rate(canary), in.Plan.Canary, onStable, in.Plan.Stable, users)
+	return fmt.Sprintf("%s sampled requests failed on %s, and %s on %s; users affected: %d", p.rate(canary), in.Plan.Canary, p.rate(stable), in.Plan.Stable, users)
+}
+
+// withoutOutages omits both variants' calls from the times when stable failed all of its own. Those would
+// hide a lower rate of failures that only the canary has.
+func (p probe) withoutOutages(canary, stable Observations) (_, _ Observations) {
+	var outages []Observations
+	from := 0
+	for i := 0; i <= len(stable); i++ {
+		if i < len(stable) && p.affects(stable[i]) {
+			continue
+		}
+		if _, users, _ := p.byClient(stable[from:i]); users >= minBad {
+			outages = append(outages, stable[from:i])
+		}
+		from = i + 1
+	}
+	outside := func(call *statev1.Observation) bool {
+		return !slices.ContainsFunc(outages, func(o Observations) bool {
+			return call.Second >= o[0].Second-outageMargin && call.Second <= o[len(o)-1].Second+outageMargin
+		})
+	}
+	return canary.where(outside), stable.where(outside)
+}
+
+// worsePeriod returns the canary's calls since it began to fail more than stable, or nil.
+func (p probe) worsePeriod(canary, stable Observations, now int64) timeline {
+	witnesses, _ := p.withoutWorstClient(canary)
+	latestOnStable, _ := stable.latest(persistentCalls, persistentSeconds)
+	period := p.sampledCalls(witnesses).failingPeriod(toleranceFor(p.rate(latestOnStable).Value()), now)
+	if period == nil || now-period.latestFailure() > int64(maxPause.Seconds()) {
+		return nil
+	}
+	if !toleranceFor(p.rate(stable.since(period.began())).Value()).exceededBy(period.sum()) {
+		return nil
+	}
+	return period
 }
 
 // refusesMost holds a canary that refuses most requests of its users.

@@ -67,8 +67,6 @@ const (
 	// clusterFactor raises the evidence that a tolerance below minFailureLimit requires. A few failures in a
 	// row would otherwise exceed it, as retries and the files of one page do.
 	clusterFactor = 3
-	// briefSeconds is how long failures must last for such a tolerance to apply.
-	briefSeconds = 45
 	// CallsValid is how long a variant's last counted calls describe it, if no others follow.
 	CallsValid = 10 * time.Minute
 )
@@ -106,9 +104,7 @@ func (s Successor) tolerance() tolerance {
 // present, because a pause without calls shows nothing.
 func (s Successor) failingPeriod(calls timeline, latest int64) timeline {
 	period := calls.failingPeriod(s.tolerance(), latest)
-	burst, _ := period.worstBurst(briefSeconds)
-	lasts := period.sum().Bad >= burst.sum().Bad+minBad
-	if period == nil || lasts || s.WasFailing {
+	if period == nil || period.lasts() || s.WasFailing {
 		return period
 	}
 	return calls.failingPeriod(s.highestTolerance(), latest)

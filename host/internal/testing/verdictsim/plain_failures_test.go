@@ -80,6 +80,18 @@ func TestThinFailuresAfterThePromotionAreALastingWarning(t *testing.T) {
 	}
 }
 
+// A failure from a while before made the stall's failures on its route look as if they had lasted.
+func TestStallAfterABackgroundErrorIsNoProof(t *testing.T) {
+	for seed := range uint64(4) {
+		p := busySite()
+		p.seed, p.observation = seed, 2*time.Minute
+		p.crowd = crowd{rate: 20, background: 0.03, begin: 66 * time.Second, duration: 3 * time.Second, fails: 1}
+		if r := p.run(t); r.rolledBack {
+			t.Errorf("seed %d: %s", seed, r)
+		}
+	}
+}
+
 func TestOneStallIsNotRolledBack(t *testing.T) {
 	for name, c := range map[string]crowd{
 		"it holds and fails some":       {holds: true, fails: 0.3},
