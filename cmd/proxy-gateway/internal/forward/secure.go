@@ -15,8 +15,10 @@ const tlsBuffered = 256 << 10
 
 // ServeTLS is Serve for clients that connect with TLS.
 func (s *Server) ServeTLS(l net.Listener, certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)) error {
-	// Without h2 in this list, a browser falls back to HTTP/1.1.
-	config := &tls.Config{GetCertificate: certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1", "http/1.0"}}
+	// Without h2 in this list, a browser falls back to HTTP/1.1. Some Node.js clients, such as
+	// Playwright 1.55, offer only the misspelled "http 1.1".
+	protocols := []string{"http/1.1", "http/1.0", "http 1.1"}
+	config := &tls.Config{GetCertificate: certificate, MinVersion: tls.VersionTLS12, NextProtos: protocols}
 	return s.accept(secureListener{l, config}, false)
 }
 

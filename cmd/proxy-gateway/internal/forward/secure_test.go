@@ -159,3 +159,13 @@ func TestTLSClientLeavesWhileItsUpstreamIsOpened(t *testing.T) {
 		}
 	}
 }
+
+func TestTLSListenerAcceptsMisspelledHTTP1(t *testing.T) {
+	s := secure(start(t, nil, through(t, scripted(t, ok).Server)))
+	s.config.NextProtos = []string{"http 1.1"}
+	conn, in := s.connect()
+	systest.Must(t, conn.Handshake())
+	if got := talk(t, conn, in, http.MethodGet, getShop); got.status != 200 {
+		t.Errorf("got %+v", got)
+	}
+}
