@@ -57,11 +57,11 @@ func (s Style) refusals(r *controlplanev1.GetTrafficResponse) []string {
 		}
 		return ""
 	}
-	t.add("SITE", "PROXY", "UPSTREAM", "FAILED", "REASON", "BANNED UNTIL")
+	t.add("SITE", "PROXY", "UPSTREAM", "FAILED", "REASON", "BANNED UNTIL", "ID")
 	for _, x := range refusals {
 		until := Clean(strings.Join(append([]string{stamp(x.GetBan().GetUntil())}, banScope(x.GetBan())...), ", "))
 		t.add(s.shortName(x.GetSite()), Clean(cmp.Or(x.GetAddress(), x.GetProxyId())), dash(x.GetUpstream()),
-			atLeast(x.GetFailedAttempts(), x.GetApproximate()), Clean(x.GetReason()), until)
+			atLeast(x.GetFailedAttempts(), x.GetApproximate()), Clean(x.GetReason()), until, Clean(x.GetProxyId()))
 	}
 	lines := t.lines(s)
 	if n := r.GetMoreRefusals(); n > 0 {

@@ -33,3 +33,15 @@ func TestPoolTrafficKeepsNamesAsTextAndReportsGaps(t *testing.T) {
 		}
 	}
 }
+
+// A vendor's proxies may differ only in their logins.
+func TestPoolTrafficDistinguishesProxiesWithOneAddress(t *testing.T) {
+	r := &controlplanev1.GetTrafficResponse{}
+	for _, id := range []string{"px-first", "px-second"} {
+		r.Refusals = append(r.Refusals, &controlplanev1.SiteRefusal{Site: "shop.example", Address: "vendor.example:8080", ProxyId: id})
+	}
+	text := strings.Join(Style{}.refusals(r), "\n")
+	if !strings.Contains(text, "px-first") || !strings.Contains(text, "px-second") {
+		t.Errorf("got\n%s", text)
+	}
+}

@@ -4,8 +4,6 @@ package pooltraffic
 
 import (
 	"fmt"
-	"net/http"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -30,11 +28,7 @@ func TestOperatorSeesBansAndExtractsOtherProxies(t *testing.T) {
 		}
 	}
 	systest.Eventually(t, func() error {
-		p.request(p.gateways[0], "http", "ann", strictSite)
-		if status, id := p.request(p.gateways[1], "connect", "bob", strictSite); status == http.StatusForbidden {
-			through := &url.URL{Scheme: "http", Host: p.gateways[1].listen, User: url.UserPassword("bob", password)}
-			p.send(through, http.MethodPost, fmt.Sprintf("http://dodona.invalid/ban?url=https://%s:%s&proxy=%s", strictSite, p.tlsPort, id))
-		}
+		p.provokeBans()
 		var banned []string
 		for _, s := range p.proxies() {
 			if len(s.Avoided) > 0 {
@@ -53,7 +47,7 @@ func TestOperatorSeesBansAndExtractsOtherProxies(t *testing.T) {
 			refused[5] + ` +AVAILABLE .* banned by 127.0.0.1 until \S+ \S+ \(reported by a client, only for client bob\)$`,
 		},
 		"pool availability": {`^tiny: 4 banned \(4 by 127.0.0.1\)`, `^micro: 2 banned`},
-		"pool traffic":      {`^  127.0.0.1 +` + refused[0] + ` .* status 403 +\d`, `^  127.0.0.1 +` + refused[5] + ` .* only for client bob$`},
+		"pool traffic":      {`^  127.0.0.1 +` + refused[0] + ` .* status 403 +\d`, `^  127.0.0.1 +` + refused[5] + ` .* only for client bob +\S+$`},
 	} {
 		out := p.MustDona(command)
 		t.Logf("%s\n%s", command, out)

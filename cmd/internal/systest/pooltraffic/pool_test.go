@@ -6,8 +6,10 @@ package pooltraffic
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -31,6 +34,7 @@ const (
 
 	proxiesPerUpstream = 4
 	password           = "open-sesame"
+	clientAgent        = "pooltraffic" // distinguishes clients from health checks
 )
 
 const poolConfig = `
@@ -64,6 +68,10 @@ type pool struct {
 	port, tlsPort   string
 	siteTransport   *http.Transport // trusts the site
 	refusedByStrict sync.Map        // exits
+	strictDropsTLS  atomic.Bool     // closes the TLS connections of refused exits, at both sites
+	served          sync.Map        // exits through which a client got status 200
+	socksUsesTLS    bool            // SOCKS5 clients request the HTTPS port
+	perGateway      int             // proxies
 }
 
 type gateway struct {
@@ -71,22 +79,28 @@ type gateway struct {
 	listen, socks, admin, accessLog string
 }
 
-func startPool(t *testing.T) *pool {
+func startPool(t *testing.T) *pool { return startPoolOf(t, proxiesPerUpstream) }
+
+// startPoolOf starts two upstreams of an even size, so each gateway gets that many proxies.
+func startPoolOf(t *testing.T, size int) *pool {
 	systest.Long(t)
 	tinyproxy, microsocks := systest.Tool(t, "tinyproxy"), systest.Tool(t, "microsocks")
 	s := systest.New(t, systest.Programs(t))
-	p := &pool{t: t, exits: map[string]string{}}
+	p := &pool{t: t, perGateway: size, exits: map[string]string{}}
 	p.Cluster = s.StartCluster("plugins: {probe: {proxy: {env: {PROBE_ALLOW: loopback}}}}\n", "first", "second")
 	p.link = p.Link()
 
-	secure := httptest.NewTLSServer(http.HandlerFunc(p.serveSite))
+	secure := httptest.NewUnstartedServer(http.HandlerFunc(p.serveSite))
+	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
+	secure.TLS = &tls.Config{GetConfigForClient: p.dropRefused}
+	secure.StartTLS()
 	t.Cleanup(secure.Close)
 	p.port, p.tlsPort = portOf(systest.Serve(t, p.serveSite)), portOf(secure.Listener.Addr().String())
 	p.siteTransport = secure.Client().Transport.(*http.Transport)
 	p.siteTransport.TLSClientConfig.ServerName = strictSite
 
 	var lists [2][]string
-	for i := range 2 * proxiesPerUpstream {
+	for i := range 2 * size {
 		address, exit := s.Address(), fmt.Sprint("127.0.1.", i+1)
 		if i%2 == 0 {
 			config := s.Write(exit+".conf", fmt.Sprintf("Listen 127.0.0.1\nPort %s\nBind %s\nLogLevel Error\n", portOf(address), exit))
@@ -110,7 +124,7 @@ func startPool(t *testing.T) *pool {
 	}
 	systest.Eventually(t, func() error {
 		for _, g := range p.gateways {
-			if n := systest.Metric(g.admin, "proxy_gateway_proxies"); n != fmt.Sprint(proxiesPerUpstream) {
+			if n := systest.Metric(g.admin, "proxy_gateway_proxies"); n != fmt.Sprint(size) {
 				return fmt.Errorf("%s has %s proxies:\n%s", g.Name, n, p.MustDona("pool proxies"))
 			}
 		}
@@ -128,9 +142,19 @@ func (p *pool) serveSite(w http.ResponseWriter, r *http.Request) {
 	exit, _, _ := net.SplitHostPort(r.RemoteAddr)
 	if _, refused := p.refusedByStrict.Load(exit); refused && strings.HasPrefix(r.Host, strictSite) {
 		w.WriteHeader(http.StatusForbidden)
+	} else if r.UserAgent() == clientAgent {
+		p.served.Store(exit, true)
 	}
 	_, _ = io.Copy(io.Discard, r.Body)
 	_, _ = io.WriteString(w, strings.Repeat(".", 3000))
+}
+
+func (p *pool) dropRefused(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	exit, _, _ := net.SplitHostPort(hello.Conn.RemoteAddr().String())
+	if _, refused := p.refusedByStrict.Load(exit); refused && p.strictDropsTLS.Load() {
+		_ = hello.Conn.Close()
+	}
+	return nil, nil
 }
 
 // The ways in which a client can use a gateway.
@@ -140,10 +164,10 @@ var protocols = []string{"http", "connect", "socks5"}
 func (p *pool) request(g *gateway, protocol, login, site string) (status int, proxyID string) {
 	through := &url.URL{Scheme: "http", Host: g.listen, User: url.UserPassword(login, password)}
 	target := "http://" + net.JoinHostPort(site, p.port)
-	switch protocol {
-	case "connect":
+	if protocol == "connect" || protocol == "socks5" && p.socksUsesTLS {
 		target = "https://" + net.JoinHostPort(site, p.tlsPort)
-	case "socks5":
+	}
+	if protocol == "socks5" {
 		through.Scheme, through.Host = "socks5", g.socks
 	}
 	return p.send(through, http.MethodGet, target)
@@ -161,6 +185,7 @@ func (p *pool) send(through *url.URL, method, target string) (status int, proxyI
 		p.t.Error(err)
 		return 0, ""
 	}
+	req.Header.Set("User-Agent", clientAgent)
 	resp, err := (&http.Client{Transport: transport, Timeout: systest.Patience}).Do(req)
 	if err != nil {
 		return 0, proxyID
@@ -168,6 +193,16 @@ func (p *pool) send(through *url.URL, method, target string) (status int, proxyI
 	defer func() { _ = resp.Body.Close() }()
 	_, _ = io.Copy(io.Discard, resp.Body)
 	return resp.StatusCode, proxyID
+}
+
+// provokeBans sends the strict site one request through each gateway. The first gateway sees a
+// refusal in the plain response, and bob reports one to the second, which sees only a tunnel.
+func (p *pool) provokeBans() {
+	p.request(p.gateways[0], "http", "ann", strictSite)
+	if status, id := p.request(p.gateways[1], "connect", "bob", strictSite); status == http.StatusForbidden {
+		through := &url.URL{Scheme: "http", Host: p.gateways[1].listen, User: url.UserPassword("bob", password)}
+		p.send(through, http.MethodPost, fmt.Sprintf("http://dodona.invalid/ban?url=https://%s:%s&proxy=%s", strictSite, p.tlsPort, id))
+	}
 }
 
 func query[M proto.Message](p *pool, reply M, command string) M {
