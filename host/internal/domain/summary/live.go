@@ -95,7 +95,11 @@ func (in *Input) awaitedEvidence() (lines []*evidence) {
 		return []*evidence{{Label: "Status", Text: withoutAdvice(in.Status.Reason)}}
 	}
 	for _, c := range in.awaitedChecks() {
-		lines = append(lines, &evidence{Label: checkLabel(c), Text: withoutAdvice(c.Detail)})
+		text := withoutAdvice(c.Detail)
+		if c.Cause == donav1.AnalysisResult_CAUSE_EARLIER_STEP {
+			text = "not measured in this step yet"
+		}
+		lines = append(lines, &evidence{Label: checkLabel(c), Text: text})
 	}
 	return lines
 }
@@ -187,6 +191,11 @@ func (in *Input) held() *finding {
 		f.headline = in.canary() + " is on hold, because " + checkNamed(awaited[own].Name) + " has no result"
 		f.now = append(f.now, "The release continues when the check passes, so look at the check and its data source")
 		f.actions = []*action{in.abort(), in.report(in.canary())}
+	case slices.ContainsFunc(awaited, isAboutUnansweredCalls):
+		f.level = notice // one stall causes this too
+		f.headline = in.canary() + " is on hold, because some requests got no response"
+		f.now = append(f.now, "Dodona has no proof yet, and keeps comparing")
+		f.actions = []*action{in.abort(), in.report(in.canary())}
 	default:
 		f.level = notice
 		f.headline = in.canary() + " is on hold, because there is too little evidence"
@@ -194,6 +203,12 @@ func (in *Input) held() *finding {
 		f.actions = []*action{in.abort(), in.report(in.canary())}
 	}
 	return f
+}
+
+const unansweredName = "built-in unanswered calls"
+
+func isAboutUnansweredCalls(c *donav1.AnalysisResult) bool {
+	return c.Name == unansweredName && c.Provider == verdict.Provider
 }
 
 func isCurrent(c *donav1.AnalysisResult) bool {
