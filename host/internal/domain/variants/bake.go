@@ -155,6 +155,9 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 			state = "the bake time of " + variant + " ended before it was proven"
 		}
 		protection = fallback + " is the fallback for the rest of its standby time"
+		if slices.Contains(h.GetSuspicions().GetKept(), fallback) {
+			protection += ", and for as long as a warning keeps it"
+		}
 	}
 	switch {
 	case bakes.Migrated(b):

@@ -73,3 +73,13 @@ func TestCrashesDoNotHideALaterFault(t *testing.T) {
 		s.expectNotified("rollout.promote ok, alarm.raised warning, alarm.raised warning")
 	})
 }
+
+func TestBakeStatusReportsThatCrashesKeepTheFallback(t *testing.T) {
+	teamSite(t, withBake, func(t *testing.T, s *simulation) {
+		s.awaitPromotion(canary)
+		s.crashOnce(canary)
+		s.crashOnce(canary)
+		s.sendTraffic(20*time.Minute, always)
+		s.expectBake("no usual route left to prove; .* standby time, and for as long as a warning keeps it$")
+	})
+}
