@@ -27,8 +27,16 @@ func promotedFact(d *donav1.RolloutDetail, quote func(string) string) string {
 	for _, symptom := range canary.GetSymptoms() {
 		failed += symptom.GetRequests()
 	}
-	return fmt.Sprintf("%s; in the %s, %d of %s failed on %s", promoted.UTC().Format("Jan 2 15:04:05 UTC"), period,
+	fact := fmt.Sprintf("%s; in the %s, %d of %s failed on %s", promoted.UTC().Format("Jan 2 15:04:05 UTC"), period,
 		failed, count(int(canary.GetRequests()), "request"), quote(d.GetStatus().GetCanaryVariant()))
+	var abandoned uint64
+	for _, point := range after.GetPoints() {
+		abandoned += point.GetCanary().GetAbandoned()
+	}
+	if abandoned > 0 {
+		fact += fmt.Sprintf(", and callers gave up on %d more", abandoned)
+	}
+	return fact
 }
 
 func promotedTable(d *donav1.RolloutDetail, quote func(string) string) *table {
