@@ -283,7 +283,10 @@ func (s *Server) logEjection(o *worker.Outcome) {
 
 // settle ends the attempts and reports them. w is the one that succeeded, or nil.
 func (c *client) settle(w *way) {
-	result := outlier.Result{Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures, Site: c.q.Target, Page: c.page}
+	result := outlier.Result{
+		Routing: c.routing, Kind: c.kind(), Trial: c.trial, Advice: &c.advice, Failures: c.failures,
+		Site: c.q.Target, Method: c.q.Method, Page: c.page,
+	}
 	var o worker.Outcome
 	if w != nil && w.lease != nil {
 		o = c.outcome(w, headers, 0, c.p.Status)

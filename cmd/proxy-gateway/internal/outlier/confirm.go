@@ -35,6 +35,9 @@ type suspect struct {
 	pages   []uint64 // that failed, latest last
 	anyPage bool     // the failures do not depend on the page
 
+	method     string // of the last failure
+	methodOnly bool   // the site refuses that method, but has served another through the proxy
+
 	outlasted bool // another proxy has reached the target since the last failure
 	excused   bool // that has been evaluated, so only a repetition counts
 }
@@ -42,7 +45,8 @@ type suspect struct {
 // refutedBy reports whether a success through another proxy shows that the suspect is at fault.
 func (s *suspect) refutedBy(res *Result) bool {
 	evaluated := s.excused && s.outlasted
-	return !evaluated && s.failed(res.Page)
+	unrelated := s.methodOnly && res.Method != s.method
+	return !evaluated && !unrelated && s.failed(res.Page)
 }
 
 func (s *suspect) failed(page uint64) bool { return s.anyPage || slices.Contains(s.pages, page) }
@@ -82,6 +86,7 @@ func (d *Detector) suspect(res *Result, f Failure, now time.Time) {
 	}
 	s := list[i]
 	s.last, s.at, s.outlasted = f, now, false
+	s.method, s.methodOnly = res.Method, s.methodOnly && s.method == res.Method
 	s.count++
 	if !slices.Contains(s.pages, res.Page) {
 		s.pages = append(s.pages[max(len(s.pages)+1-enoughPages, 0):], res.Page)
@@ -129,6 +134,9 @@ func (d *Detector) confirm(res *Result, now time.Time) (excluded []worker.Outcom
 	outage, refuted := false, 0
 	d.dismiss(at, func(s *suspect) bool {
 		recovered := s.last.ProxyID == res.ProxyID
+		if recovered && s.last.Cause == Ban && res.Method != s.method { // a site may ban only writes
+			s.methodOnly, recovered = true, false
+		}
 		if s.refutedBy(res) {
 			refuted++
 			outage = outage || recovered

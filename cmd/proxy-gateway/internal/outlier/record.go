@@ -51,6 +51,7 @@ type Result struct {
 	Advice   *Advice
 	Failures []Failure
 	Site     target.Target // as the client named it
+	Method   string        // of the request
 	Page     uint64        // a hash of the method and path; 0 for a tunnel
 
 	// Of the successful attempt, if any:
