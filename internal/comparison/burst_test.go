@@ -80,22 +80,35 @@ func TestDifferenceThatLastsOrReturnsIsProven(t *testing.T) {
 	}
 }
 
-// A smoke test may send all of its requests at once, and then wait for the verdict.
-func TestBurstWithoutRecoveryIsProven(t *testing.T) {
-	r := NewRecorder(nil)
-	var calls []Call
-	for client := range uint32(100) {
-		c := call(1+client, "GET /cart", classify.None)
-		if c.Canary && client%4 == 0 {
-			c.Symptom = classify.Failure
+// A smoke test may send its requests in batches, one a second, and then wait for the verdict.
+func TestBrokenBatchOfASmokeTestIsProven(t *testing.T) {
+	for name, c := range map[string]struct {
+		symptom         classify.Symptom
+		broken, batches int
+		wait            time.Duration // after the last one
+	}{
+		"the only batch":        {classify.Failure, 0, 1, 0},
+		"the first of several":  {classify.Failure, 0, 5, 0},
+		"the second of three":   {classify.Failure, 1, 3, 0},
+		"the last of several":   {classify.Failure, 5, 6, BurstWait},
+		"pages that are absent": {classify.NotFound, 5, 12, 0},
+	} {
+		r, now := NewRecorder(nil), start
+		for batch := range c.batches {
+			now = start.Add(time.Duration(batch) * time.Second)
+			var calls []Call
+			for client := range uint32(50) {
+				one := call(1+client, "GET /cart", classify.None)
+				if one.Canary && batch == c.broken {
+					one.Symptom = c.symptom
+				}
+				one.Ended = now
+				calls = append(calls, one)
+			}
+			r.Add(calls, now)
 		}
-		c.Ended = start
-		calls = append(calls, c)
-	}
-	r.Add(calls, start)
-	for wait, want := range map[time.Duration]Concern{time.Second: Likely, BurstWait: Proven} {
-		if got := Assess(r.Summary(start.Add(wait)), 50, "v1").Concern; got != want {
-			t.Errorf("after %s: got %v, want %v", wait, got, want)
+		if got := Assess(r.Summary(now.Add(c.wait)), 50, "v1").Concern; got != Proven {
+			t.Errorf("%s: got %v", name, got)
 		}
 	}
 }

@@ -73,8 +73,14 @@ func newTraffic() *statev1.TrafficState {
 // BeginStep discards recent traffic from before the start of the current step.
 func (r Recorder) BeginStep(start time.Time) {
 	if r.RecentSinceUnixMs < start.UnixMilli() {
-		r.Recent, r.RecentSinceUnixMs = newTraffic(), start.UnixMilli()
+		r.restartRecent(start)
 	}
+}
+
+func (r Recorder) restartRecent(at time.Time) {
+	normal := r.Recent.GetNormal() // or a stall would look like the canary's first requests
+	r.Recent, r.RecentSinceUnixMs = newTraffic(), at.UnixMilli()
+	r.Recent.Normal = normal
 }
 
 // Add records calls that were reported at the given time.
@@ -160,7 +166,7 @@ func (r Recorder) advance(now time.Time) {
 	full := age >= recentTime && requests >= recentRequests
 	fullEarly := age >= busyRecentTime && requests >= busyRecentRequests
 	if warmed || full || fullEarly {
-		r.Recent, r.RecentSinceUnixMs = newTraffic(), now.UnixMilli()
+		r.restartRecent(now)
 	}
 }
 

@@ -10453,13 +10453,12 @@ type SymptomCount struct {
 	Code             string   `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`                                                  // the latest status with this symptom, in totals only
 	Visitors         uint64   `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`                                         // those of Cohort.visitors that had the symptom
 	RepeatedRequests uint64   `protobuf:"varint,8,opt,name=repeated_requests,json=repeatedRequests,proto3" json:"repeated_requests,omitempty"` // those in which one or two clients, among others, kept failing on a route; in totals only
-	// The canary's requests in the five seconds in which most had the symptom. One stall may explain those.
+	// The canary's requests in the five seconds in which most had the symptom, if one stall may explain
+	// them: they failed or were slow, and the canary served steadily before and after.
 	BurstRequests uint64 `protobuf:"varint,9,opt,name=burst_requests,json=burstRequests,proto3" json:"burst_requests,omitempty"`
-	// The other two are in totals only.
-	BurstRecent      bool `protobuf:"varint,10,opt,name=burst_recent,json=burstRecent,proto3" json:"burst_recent,omitempty"`                  // those seconds ended less than ten seconds ago
-	WorkedSinceBurst bool `protobuf:"varint,11,opt,name=worked_since_burst,json=workedSinceBurst,proto3" json:"worked_since_burst,omitempty"` // the canary has given a normal response after them
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	BurstRecent   bool   `protobuf:"varint,10,opt,name=burst_recent,json=burstRecent,proto3" json:"burst_recent,omitempty"` // in totals only: that was less than ten seconds ago, so what follows is not known yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SymptomCount) Reset() {
@@ -10558,13 +10557,6 @@ func (x *SymptomCount) GetBurstRequests() uint64 {
 func (x *SymptomCount) GetBurstRecent() bool {
 	if x != nil {
 		return x.BurstRecent
-	}
-	return false
-}
-
-func (x *SymptomCount) GetWorkedSinceBurst() bool {
-	if x != nil {
-		return x.WorkedSinceBurst
 	}
 	return false
 }
@@ -12208,7 +12200,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bsymptoms\x18\x04 \x03(\v2\x15.dona.v1.SymptomCountR\bsymptoms\x12\x15\n" +
 	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
 	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xff\x02\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xd1\x02\n" +
 	"\fSymptomCount\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x18\n" +
@@ -12220,8 +12212,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x11repeated_requests\x18\b \x01(\x04R\x10repeatedRequests\x12%\n" +
 	"\x0eburst_requests\x18\t \x01(\x04R\rburstRequests\x12!\n" +
 	"\fburst_recent\x18\n" +
-	" \x01(\bR\vburstRecent\x12,\n" +
-	"\x12worked_since_burst\x18\v \x01(\bR\x10workedSinceBurst\"\x82\b\n" +
+	" \x01(\bR\vburstRecent\"\x82\b\n" +
 	"\n" +
 	"CallSample\x12!\n" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x16\n" +

@@ -724,7 +724,7 @@ type TrafficState struct {
 	VisitorRequests uint64                 `protobuf:"varint,11,opt,name=visitor_requests,json=visitorRequests,proto3" json:"visitor_requests,omitempty"` // the requests in that table; it is used only if it has all of them
 	Addresses       []*AddressSymptom      `protobuf:"bytes,12,rep,name=addresses,proto3" json:"addresses,omitempty"`                                     // the most affected of the clients without a unit
 	Seconds         []*SymptomSecond       `protobuf:"bytes,20,rep,name=seconds,proto3" json:"seconds,omitempty"`                                         // the canary's latest symptoms, and those of its worst bursts
-	NormalUnix      int64                  `protobuf:"varint,21,opt,name=normal_unix,json=normalUnix,proto3" json:"normal_unix,omitempty"`                // when the canary's latest normal response ended
+	Normal          *NormalResponses       `protobuf:"bytes,21,opt,name=normal,proto3" json:"normal,omitempty"`                                           // of the canary
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -850,11 +850,11 @@ func (x *TrafficState) GetSeconds() []*SymptomSecond {
 	return nil
 }
 
-func (x *TrafficState) GetNormalUnix() int64 {
+func (x *TrafficState) GetNormal() *NormalResponses {
 	if x != nil {
-		return x.NormalUnix
+		return x.Normal
 	}
-	return 0
+	return nil
 }
 
 // SymptomSecond counts the canary's responses with a symptom that ended in one second.
@@ -864,6 +864,7 @@ type SymptomSecond struct {
 	Symptom       uint32                 `protobuf:"varint,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
 	Period        uint32                 `protobuf:"varint,3,opt,name=period,proto3" json:"period,omitempty"` // an index into ComparedTraffic.periods
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	Normal        *NormalResponses       `protobuf:"bytes,5,opt,name=normal,proto3" json:"normal,omitempty"` // until then
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -926,6 +927,74 @@ func (x *SymptomSecond) GetCount() uint64 {
 	return 0
 }
 
+func (x *SymptomSecond) GetNormal() *NormalResponses {
+	if x != nil {
+		return x.Normal
+	}
+	return nil
+}
+
+// NormalResponses shows how steadily the canary has served.
+type NormalResponses struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Seconds       uint64                 `protobuf:"varint,2,opt,name=seconds,proto3" json:"seconds,omitempty"` // that had any
+	LatestUnix    int64                  `protobuf:"varint,3,opt,name=latest_unix,json=latestUnix,proto3" json:"latest_unix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NormalResponses) Reset() {
+	*x = NormalResponses{}
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NormalResponses) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NormalResponses) ProtoMessage() {}
+
+func (x *NormalResponses) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NormalResponses.ProtoReflect.Descriptor instead.
+func (*NormalResponses) Descriptor() ([]byte, []int) {
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *NormalResponses) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *NormalResponses) GetSeconds() uint64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *NormalResponses) GetLatestUnix() int64 {
+	if x != nil {
+		return x.LatestUnix
+	}
+	return 0
+}
+
 // AddressSymptom counts the responses with a symptom to one address, from both variants.
 type AddressSymptom struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -938,7 +1007,7 @@ type AddressSymptom struct {
 
 func (x *AddressSymptom) Reset() {
 	*x = AddressSymptom{}
-	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1019,7 @@ func (x *AddressSymptom) String() string {
 func (*AddressSymptom) ProtoMessage() {}
 
 func (x *AddressSymptom) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1032,7 @@ func (x *AddressSymptom) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressSymptom.ProtoReflect.Descriptor instead.
 func (*AddressSymptom) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AddressSymptom) GetSource() uint32 {
@@ -997,7 +1066,7 @@ type AcceptedDifferences struct {
 
 func (x *AcceptedDifferences) Reset() {
 	*x = AcceptedDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[11]
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1078,7 @@ func (x *AcceptedDifferences) String() string {
 func (*AcceptedDifferences) ProtoMessage() {}
 
 func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[11]
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1091,7 @@ func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedDifferences.ProtoReflect.Descriptor instead.
 func (*AcceptedDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AcceptedDifferences) GetVariants() []*VariantDifferences {
@@ -1042,7 +1111,7 @@ type VariantDifferences struct {
 
 func (x *VariantDifferences) Reset() {
 	*x = VariantDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	mi := &file_state_v1_comparison_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1054,7 +1123,7 @@ func (x *VariantDifferences) String() string {
 func (*VariantDifferences) ProtoMessage() {}
 
 func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	mi := &file_state_v1_comparison_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1067,7 +1136,7 @@ func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantDifferences.ProtoReflect.Descriptor instead.
 func (*VariantDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VariantDifferences) GetVariant() string {
@@ -1099,7 +1168,7 @@ type CohortDraw struct {
 
 func (x *CohortDraw) Reset() {
 	*x = CohortDraw{}
-	mi := &file_state_v1_comparison_proto_msgTypes[13]
+	mi := &file_state_v1_comparison_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1180,7 @@ func (x *CohortDraw) String() string {
 func (*CohortDraw) ProtoMessage() {}
 
 func (x *CohortDraw) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[13]
+	mi := &file_state_v1_comparison_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1193,7 @@ func (x *CohortDraw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CohortDraw.ProtoReflect.Descriptor instead.
 func (*CohortDraw) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CohortDraw) GetNumber() uint32 {
@@ -1173,7 +1242,7 @@ type SuspectRoute_Client struct {
 
 func (x *SuspectRoute_Client) Reset() {
 	*x = SuspectRoute_Client{}
-	mi := &file_state_v1_comparison_proto_msgTypes[14]
+	mi := &file_state_v1_comparison_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1254,7 @@ func (x *SuspectRoute_Client) String() string {
 func (*SuspectRoute_Client) ProtoMessage() {}
 
 func (x *SuspectRoute_Client) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[14]
+	mi := &file_state_v1_comparison_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1288,7 +1357,7 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x06client\x18\x02 \x01(\aR\x06client\x12'\n" +
 	"\x0fprevious_client\x18\x03 \x01(\aR\x0epreviousClient\x12!\n" +
 	"\fbasis_points\x18\x04 \x01(\rR\vbasisPoints\x12\x16\n" +
-	"\x06canary\x18\x05 \x01(\bR\x06canary\"\x96\x04\n" +
+	"\x06canary\x18\x05 \x01(\bR\x06canary\"\xa8\x04\n" +
 	"\fTrafficState\x120\n" +
 	"\x06counts\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x06counts\x12\x18\n" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x16\n" +
@@ -1306,14 +1375,19 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	" \x01(\fR\bvisitors\x12)\n" +
 	"\x10visitor_requests\x18\v \x01(\x04R\x0fvisitorRequests\x126\n" +
 	"\taddresses\x18\f \x03(\v2\x18.state.v1.AddressSymptomR\taddresses\x121\n" +
-	"\aseconds\x18\x14 \x03(\v2\x17.state.v1.SymptomSecondR\aseconds\x12\x1f\n" +
-	"\vnormal_unix\x18\x15 \x01(\x03R\n" +
-	"normalUnix\"k\n" +
+	"\aseconds\x18\x14 \x03(\v2\x17.state.v1.SymptomSecondR\aseconds\x121\n" +
+	"\x06normal\x18\x15 \x01(\v2\x19.state.v1.NormalResponsesR\x06normal\"\x9e\x01\n" +
 	"\rSymptomSecond\x12\x12\n" +
 	"\x04unix\x18\x01 \x01(\x03R\x04unix\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\rR\asymptom\x12\x16\n" +
 	"\x06period\x18\x03 \x01(\rR\x06period\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"X\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\x121\n" +
+	"\x06normal\x18\x05 \x01(\v2\x19.state.v1.NormalResponsesR\x06normal\"b\n" +
+	"\x0fNormalResponses\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x18\n" +
+	"\aseconds\x18\x02 \x01(\x04R\aseconds\x12\x1f\n" +
+	"\vlatest_unix\x18\x03 \x01(\x03R\n" +
+	"latestUnix\"X\n" +
 	"\x0eAddressSymptom\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\aR\x06source\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\rR\asymptom\x12\x14\n" +
@@ -1345,7 +1419,7 @@ func file_state_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_state_v1_comparison_proto_rawDescData
 }
 
-var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_state_v1_comparison_proto_goTypes = []any{
 	(*ComparisonState)(nil),     // 0: state.v1.ComparisonState
 	(*RouteLedger)(nil),         // 1: state.v1.RouteLedger
@@ -1357,45 +1431,48 @@ var file_state_v1_comparison_proto_goTypes = []any{
 	(*VisitorAssignment)(nil),   // 7: state.v1.VisitorAssignment
 	(*TrafficState)(nil),        // 8: state.v1.TrafficState
 	(*SymptomSecond)(nil),       // 9: state.v1.SymptomSecond
-	(*AddressSymptom)(nil),      // 10: state.v1.AddressSymptom
-	(*AcceptedDifferences)(nil), // 11: state.v1.AcceptedDifferences
-	(*VariantDifferences)(nil),  // 12: state.v1.VariantDifferences
-	(*CohortDraw)(nil),          // 13: state.v1.CohortDraw
-	(*SuspectRoute_Client)(nil), // 14: state.v1.SuspectRoute.Client
-	(*v1.Comparison)(nil),       // 15: dona.v1.Comparison
-	(*v1.RouteOpinions)(nil),    // 16: dona.v1.RouteOpinions
-	(*v1.FailedRoute)(nil),      // 17: dona.v1.FailedRoute
-	(*v1.Page)(nil),             // 18: dona.v1.Page
-	(*v1.ComparedTraffic)(nil),  // 19: dona.v1.ComparedTraffic
+	(*NormalResponses)(nil),     // 10: state.v1.NormalResponses
+	(*AddressSymptom)(nil),      // 11: state.v1.AddressSymptom
+	(*AcceptedDifferences)(nil), // 12: state.v1.AcceptedDifferences
+	(*VariantDifferences)(nil),  // 13: state.v1.VariantDifferences
+	(*CohortDraw)(nil),          // 14: state.v1.CohortDraw
+	(*SuspectRoute_Client)(nil), // 15: state.v1.SuspectRoute.Client
+	(*v1.Comparison)(nil),       // 16: dona.v1.Comparison
+	(*v1.RouteOpinions)(nil),    // 17: dona.v1.RouteOpinions
+	(*v1.FailedRoute)(nil),      // 18: dona.v1.FailedRoute
+	(*v1.Page)(nil),             // 19: dona.v1.Page
+	(*v1.ComparedTraffic)(nil),  // 20: dona.v1.ComparedTraffic
 }
 var file_state_v1_comparison_proto_depIdxs = []int32{
 	8,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
 	8,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
 	8,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
 	8,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
-	15, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
+	16, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
 	8,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
 	8,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
 	8,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
 	7,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
-	16, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
+	17, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
 	1,  // 10: state.v1.ComparisonState.ledger:type_name -> state.v1.RouteLedger
 	3,  // 11: state.v1.ComparisonState.redirects:type_name -> state.v1.RouteRedirect
 	4,  // 12: state.v1.ComparisonState.addresses:type_name -> state.v1.AddressRecord
 	2,  // 13: state.v1.RouteLedger.suspects:type_name -> state.v1.SuspectRoute
-	17, // 14: state.v1.SuspectRoute.counts:type_name -> dona.v1.FailedRoute
-	14, // 15: state.v1.SuspectRoute.clients:type_name -> state.v1.SuspectRoute.Client
+	18, // 14: state.v1.SuspectRoute.counts:type_name -> dona.v1.FailedRoute
+	15, // 15: state.v1.SuspectRoute.clients:type_name -> state.v1.SuspectRoute.Client
 	6,  // 16: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
-	18, // 17: state.v1.RememberedPage.page:type_name -> dona.v1.Page
-	19, // 18: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	10, // 19: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
+	19, // 17: state.v1.RememberedPage.page:type_name -> dona.v1.Page
+	20, // 18: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	11, // 19: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
 	9,  // 20: state.v1.TrafficState.seconds:type_name -> state.v1.SymptomSecond
-	12, // 21: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	10, // 21: state.v1.TrafficState.normal:type_name -> state.v1.NormalResponses
+	10, // 22: state.v1.SymptomSecond.normal:type_name -> state.v1.NormalResponses
+	13, // 23: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
@@ -1409,7 +1486,7 @@ func file_state_v1_comparison_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_comparison_proto_rawDesc), len(file_state_v1_comparison_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -19,15 +19,16 @@ const (
 
 	// suspectSurprise takes two failures among about 15 calls. Such a hold ends within a minute if no more follow.
 	suspectSurprise = 3
+	// clearSurprise takes four failures among 20 calls.
+	clearSurprise = 8
 
 	// Failures that are over within briefSeconds may be any mishap.
 	briefSeconds = 45
 
-	// The failures have ended once later calls differ from them with recoveredSurprise. Where calls are too
+	// The failures have ended once later calls differ from them with clearSurprise. Where calls are too
 	// few for that, they have ended after a pause, which is longer if they have lasted.
-	recoveredSurprise = 8
-	briefPause        = time.Minute
-	maxPause          = 10 * time.Minute
+	briefPause = time.Minute
+	maxPause   = 10 * time.Minute
 )
 
 // A tolerance separates the new version's ordinary failures from too many.
@@ -151,7 +152,7 @@ func (t timeline) sinceRecovery(tolerated tolerance, now int64) (recovered timel
 			continue
 		}
 		earlier := tally.Rate{Bad: all.Bad - later.Bad, Total: all.Total - later.Total}
-		differs := n >= failingSeconds && tally.Rates{Canary: earlier, Stable: later}.Surprise() > recoveredSurprise
+		differs := n >= failingSeconds && tally.Rates{Canary: earlier, Stable: later}.Surprise() > clearSurprise
 		if differs || later.Bad == 0 && t[n:].pausedUntil(now) {
 			recovered = t[:n]
 		}

@@ -29,6 +29,31 @@ func failingUsers(onCanary, onStable int) func(*Input) {
 	}
 }
 
+func TestFewErrorsDoNotExtendOwnSteps(t *testing.T) {
+	for name, c := range map[string]struct {
+		settings string
+		gap      int // between the three failures, in seconds
+		holds    bool
+	}{
+		"default steps":         {"", 6, true},
+		"default steps, a blip": {"", 1, false},
+		"own steps":             {"step_seconds:15", 6, false},
+	} {
+		in := healthy(t, comparison.Gate, c.settings)
+		in.FirstStepStarted, in.Traffic.Second = now.Add(-time.Hour), now.Unix()
+		for i := range 2*c.gap + 1 {
+			call := &statev1.Observation{Second: now.Unix() - int64(2*c.gap-i), Client: uint32(1 + i), Compared: true}
+			if i%c.gap == 0 {
+				call.Symptom = StoredSymptom(classify.Failure)
+			}
+			in.Traffic.CanaryCalls = append(in.Traffic.CanaryCalls, call)
+		}
+		if got := in.describeFailures(); (got != "") != c.holds {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
 func TestSharedOutageDoesNotEndAHold(t *testing.T) {
 	in := healthy(t, comparison.Gate, "")
 	in.FirstStepStarted, in.Traffic.Second = now.Add(-time.Hour), now.Unix()
@@ -48,13 +73,14 @@ func TestSharedOutageDoesNotEndAHold(t *testing.T) {
 	}
 }
 
-// abandoning has callers give up on all of the canary's calls, in the first seconds of the step's latest ones.
+// abandoning has callers give up on all of the canary's calls, for a part of the latest seconds.
+// Five healthy ones come before those.
 func abandoning(seconds, stalled int) func(*Input) {
 	return func(in *Input) {
 		var all *statev1.Histogram
-		for i := range seconds {
+		for i := -5; i < seconds; i++ {
 			second := calls(0, 50)
-			if i < stalled {
+			if i >= 0 && i < stalled {
 				second = &statev1.Histogram{}
 				tally.AddAbandoned(second, uint64(time.Second.Microseconds()), 50)
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/internal/classify"
+	"github.com/dodona-project/dodona/internal/comparison"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -53,11 +54,11 @@ func (in *Input) describeFailures() string {
 	}
 	canary := t.CanaryCalls.since(max(in.firstStepSecond(), t.WarmupEnd)).where((*statev1.Observation).GetCompared)
 	canary, stable := p.withoutOutages(canary, t.StableCalls)
-	period := p.worsePeriod(canary, stable, t.Second)
+	period := in.worsePeriod(p, canary, stable)
 	if period == nil {
 		// One lucky moment must not promote a lasting fault.
 		canary, stable = canary.until(t.Second-doubtSeconds), stable.until(t.Second-doubtSeconds)
-		period = p.worsePeriod(canary, stable, t.Second)
+		period = in.worsePeriod(p, canary, stable)
 		if !period.lasts() {
 			return ""
 		}
@@ -90,14 +91,20 @@ func (p probe) withoutOutages(canary, stable Observations) (_, _ Observations) {
 }
 
 // worsePeriod returns the canary's calls since it began to fail more than stable, or nil.
-func (p probe) worsePeriod(canary, stable Observations, now int64) timeline {
+func (in *Input) worsePeriod(p probe, canary, stable Observations) timeline {
+	now := in.Traffic.Second
 	witnesses, _ := p.withoutWorstClient(canary)
 	latestOnStable, _ := stable.latest(persistentCalls, persistentSeconds)
 	period := p.sampledCalls(witnesses).failingPeriod(toleranceFor(p.rate(latestOnStable).Value()), now)
 	if period == nil || now-period.latestFailure() > int64(maxPause.Seconds()) {
 		return nil
 	}
-	if !toleranceFor(p.rate(stable.since(period.began())).Value()).exceededBy(period.sum()) {
+	tolerated := toleranceFor(p.rate(stable.since(period.began())).Value())
+	if !in.waitsForEvidence() { // the user's own steps are not extended for a few errors
+		tolerated.surprise = clearSurprise
+	}
+	oneBurst := period.latestFailure()-period.began() < comparison.BurstSeconds
+	if oneBurst || !tolerated.exceededBy(period.sum()) {
 		return nil
 	}
 	return period

@@ -138,7 +138,7 @@ func (s Successor) failingCalls(counted timeline) (_ tally.Rate, began int64, sa
 	p.ignoresAccepted = !s.ByClient || s.acceptsAll()
 	countsAccepted := !p.ignoresAccepted && slices.ContainsFunc(s.Accepted, isFailureOfRoute)
 	period := s.failingPeriod(counted, latest)
-	if period != nil && !countsAccepted && !s.oneClientFails(p, all.since(period.began())) {
+	if period != nil && !countsAccepted && !s.oneClientFails(p, all, period) {
 		return period.sum(), period.began(), false
 	}
 	witnesses := all
@@ -165,14 +165,27 @@ func isFailureOfRoute(difference string) bool {
 }
 
 // oneClientFails reports whether the calls are tolerable, apart from those of one client among several.
-func (s Successor) oneClientFails(p probe, latest Observations) bool {
+// The samples omit abandoned calls, so those cannot be attributed to one client.
+func (s Successor) oneClientFails(p probe, all Observations, period timeline) bool {
+	latest := all.since(period.began())
 	_, clients := p.withoutWorstClient(s.Window.GetObservations())
 	hasClients := slices.ContainsFunc(latest, func(call *statev1.Observation) bool { return call.Client != 0 })
 	others, _ := p.withoutWorstClient(latest)
 	tolerated := s.tolerance()
 	tolerated.surprise = min(tolerated.surprise, holdSurprise)
 	several := s.ByClient && hasClients && clients > 1
-	return several && !tolerated.exceededBy(p.rate(others))
+	abandoned := tally.Rate{Bad: s.abandonedSince(period.began()), Total: period.sum().Total}
+	return several && !tolerated.exceededBy(p.rate(others)) && !tolerated.exceededBy(abandoned)
+}
+
+// abandonedSince counts the calls that callers have given up on since a Unix second.
+func (s Successor) abandonedSince(second int64) (n uint64) {
+	for _, b := range s.Window.GetBuckets() {
+		if b.GetSecond() >= second {
+			n += tally.Total(b.GetCalls().GetAbandoned())
+		}
+	}
+	return n
 }
 
 // A successor has a new symptom after this many observations over this many seconds.

@@ -87,8 +87,17 @@ func (in *Input) mayHaveStalled(w waits, limit float64) bool {
 	rest := tally.Rate{Bad: all.Bad - burst.sum().Bad, Total: all.Total - burst.sum().Total}
 	continues := rest.Bad >= minBad && rest.Value() > limit
 	recent := t.Second-burst[0].second < int64(comparison.BurstWait.Seconds())
-	worked := later.sum().Total > later.sum().Bad
-	return !continues && (recent || worked)
+	before, after := abandoned[len(later):], later
+	return !continues && before.servedSteadily(burst) && (recent || after.servedSteadily(burst))
+}
+
+func (t timeline) servedSteadily(burst timeline) bool {
+	var responses, seconds uint64
+	for _, calls := range t {
+		responses += calls.Total - calls.Bad
+		seconds += min(1, calls.Total-calls.Bad)
+	}
+	return comparison.ServedSteadily(responses, seconds, burst.sum().Bad)
 }
 
 // unansweredCalls accounts for calls without an outcome: those abandoned after an unusually long

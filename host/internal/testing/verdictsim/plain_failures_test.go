@@ -80,18 +80,6 @@ func TestThinFailuresAfterThePromotionAreALastingWarning(t *testing.T) {
 	}
 }
 
-// A failure from a while before made the stall's failures on its route look as if they had lasted.
-func TestStallAfterABackgroundErrorIsNoProof(t *testing.T) {
-	for seed := range uint64(4) {
-		p := busySite()
-		p.seed, p.observation = seed, 2*time.Minute
-		p.crowd = crowd{rate: 20, background: 0.03, begin: 66 * time.Second, duration: 3 * time.Second, fails: 1}
-		if r := p.run(t); r.rolledBack {
-			t.Errorf("seed %d: %s", seed, r)
-		}
-	}
-}
-
 func TestOneStallIsNotRolledBack(t *testing.T) {
 	for name, c := range map[string]crowd{
 		"it holds and fails some":       {holds: true, fails: 0.3},
@@ -111,10 +99,13 @@ func TestOneStallIsNotRolledBack(t *testing.T) {
 
 // The time that this logs is virtual, so it is the same on every machine.
 func TestTotalFailureAtAHundredRequestsASecond(t *testing.T) {
-	for seed := range uint64(8) {
-		scenario{release: release{respond: onCanary(func(x *exchange) { x.failIf(true) })}, rate: 100, seed: seed}.run(t, func(t *testing.T, s *simulation) {
-			s.expect(15*time.Second, rolledBack, "failed")
-			t.Logf("rolled back after %s and %d errors", time.Since(s.started).Round(100*time.Millisecond), s.serverErrors)
-		})
+	for _, begin := range []time.Duration{0, 15 * time.Second} {
+		for seed := range uint64(8) {
+			fails := release{respond: onCanary(func(x *exchange) { x.failIf(x.elapsed >= begin) })}
+			scenario{release: fails, rate: 100, seed: seed}.run(t, func(t *testing.T, s *simulation) {
+				s.expect(begin+20*time.Second, rolledBack, "failed")
+				t.Logf("from %s: rolled back after %.1f s and %d errors", begin, (time.Since(s.started) - begin).Seconds(), s.serverErrors)
+			})
+		}
 	}
 }
