@@ -170,6 +170,12 @@ func (in *Input) worseRoutes() *finding {
 	f := in.aboutRoutes(warning, routes)
 	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).present) + " on " + worst.Variant + forUsers(worst) + alsoRoutes(routes) + mergedRoutes(worst)
 	f.attention = true
+	untested := worst.ControlWorked+worst.ControlFailed == 0
+	failsAsWhole := in.Replaced.GetFailingSuccessor() == worst.Variant && in.Replaced.GetRates().GetOldCalls() > 0
+	serverErrors := worst.Subject == "" && worst.Symptom == classify.Failure.String()
+	if untested && failsAsWhole && serverErrors {
+		f.evidence[0].OldText = successorEvidence(in.Replaced).OldText
+	}
 	f.now = append(f.now, in.nextStep(worst))
 	if worst.Tested {
 		f.testedOn = worst.Control
