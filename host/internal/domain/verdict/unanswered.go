@@ -87,8 +87,9 @@ func (in *Input) mayHaveStalled(w waits, limit float64) bool {
 	rest := tally.Rate{Bad: all.Bad - burst.sum().Bad, Total: all.Total - burst.sum().Total}
 	continues := rest.Bad >= minBad && rest.Value() > limit
 	recent := t.Second-burst[0].second < int64(comparison.BurstWait.Seconds())
-	before, after := abandoned[len(later):], later
-	return !continues && before.servedSteadily(burst) && (recent || after.servedSteadily(burst))
+	before := abandoned[len(later)+len(burst):]
+	mayRecover := recent || later.servedSteadily(burst)
+	return !continues && before.servedSteadily(burst) && mayRecover
 }
 
 func (t timeline) servedSteadily(burst timeline) bool {
