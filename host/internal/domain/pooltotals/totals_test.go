@@ -3,6 +3,7 @@ package pooltotals
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -318,7 +319,9 @@ func TestSizeOfFullRecords(t *testing.T) {
 			o.Client, o.Request, o.BytesUp, o.BytesDown = fmt.Sprintf("%0*d", tc.clientLen, i), controlplanev1.Outcome_REQUEST_SERVED, 1<<30, 1<<40
 			outcomes = append(outcomes, o)
 		}
-		f.send(outcomes...)
+		for part := range slices.Chunk(outcomes, 5000) { // a commit has a time limit
+			f.send(part...)
+		}
 		var size int
 		f.must(f.store.View(t.Context(), func(tx store.ReadTx) error {
 			minute, err := tx.Get(minutes.key(tx.Now()))
