@@ -254,6 +254,10 @@ func TestOtherObjects(t *testing.T) {
 				Levels: []controlplanev1.CheckLevel{controlplanev1.CheckLevel_CHECK_LEVEL_BASIC}, MaxInFlight: 1})
 			return recv(s, &controlplanev1.CheckTask{}, err)
 		}, codes.Unavailable}, // there is nothing to check
+		controlplanev1.Members_CheckerHeartbeat_FullMethodName: {checker, "c1", [2]string{"c2", "nope"}, func(conn *grpc.ClientConn, name string) error {
+			_, err := controlplanev1.NewMembersClient(conn).CheckerHeartbeat(ctx(t), &controlplanev1.CheckerHeartbeatRequest{CheckerId: name, InstanceId: "i", Process: "p"})
+			return err
+		}, codes.OK},
 		donav1.Variants_WatchVariant_FullMethodName: {e.as(mtls(ca.Source("/svc/web"))), "web", [2]string{"shop", "nope"}, func(conn *grpc.ClientConn, name string) error {
 			s, err := donav1.NewVariantsClient(conn).WatchVariant(ctx(t), &donav1.WatchVariantRequest{Service: name, Variant: "v1"})
 			return recv(s, &donav1.VariantStatus{}, err)

@@ -219,6 +219,9 @@ func (s *WorkerControlPlane) checkBatch(first, b *controlplanev1.OutcomeBatch) e
 		if _, known := controlplanev1.Outcome_Verdict_name[int32(o.Verdict)]; !known {
 			return refusal.Field(at("verdict"), "has unknown value %d", o.Verdict)
 		}
+		if _, known := controlplanev1.Outcome_Request_name[int32(o.Request)]; !known {
+			return refusal.Field(at("request"), "has unknown value %d", o.Request)
+		}
 		if o.Status != 0 && (o.Status < 100 || o.Status > 599) {
 			return refusal.Field(at("status"), "must be between 100 and 599, or 0 for none, got %d", o.Status)
 		}
