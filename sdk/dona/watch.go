@@ -228,8 +228,8 @@ func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error)
 	}
 	s.held = held{snapshot: next, program: program, where: "host " + h.address}
 	s.signer.SetKey(next.Config().GetCookieKey())
+	s.saveSoon() // first, because the client may be closed as soon as the snapshot is in use
 	s.use(program, h)
-	s.saveSoon()
 	return true, nil
 }
 
