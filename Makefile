@@ -318,6 +318,22 @@ docs: ## generate the API, CLI and settings pages in docs/reference, and the sch
 	UPDATE_SCHEMA=1 $(GO) test -count=1 ./host/api -run '^TestApplySchema$$'
 	UPDATE_DOCS=1 $(GO) test -count=1 ./cmd/dona/internal/cli -run '^TestThePageHasEveryCommand$$'
 
+SITE      := .ci/site
+SITE_DEPS := $(SITE)/node_modules/.package-lock.json
+
+.PHONY: docs-site
+docs-site: $(SITE_DEPS) ## render the manual as a site with search, into .cache/site; fails on a broken link
+	cd $(SITE) && npm run --silent build
+	@echo 'To read it at http://127.0.0.1:8000/, run: python3 -m http.server -b 127.0.0.1 -d $(CACHE)/site'
+
+.PHONY: test-docs-site
+test-docs-site: docs-site ## render the manual, and test that a broken link fails that
+	cd $(SITE) && npm test --silent
+
+$(SITE_DEPS): $(SITE)/package-lock.json
+	@.ci/install node npm
+	cd $(SITE) && npm ci --loglevel=error
+
 .PHONY: proto-check
 proto-check: buf ## check that generated code is current and the protocol is compatible
 	$(BUF) generate
