@@ -38,6 +38,8 @@ type deployment struct {
 	httpAddress string
 	host        *systest.Process
 	cli         version // used by the dona method
+
+	gatewayAdmin string // the admin address of the gateway from startGateway
 }
 
 // newDeployment initializes a host directory with the programs of v. It does not

@@ -5,6 +5,7 @@ package compat
 import (
 	"fmt"
 	"net/http"
+	"strconv"
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/systest"
@@ -58,11 +59,15 @@ func TestReleasedHostKeepsTotals(t *testing.T) {
 		d.configurePool()
 		client := d.startGateway(current)
 		d.requestShop(client, 5)
-		d.awaitTotals(5, 0)
+		counted := d.awaitTotals(5, 0).Total.Requests
 
 		d.stopHost()
 		d.startHost(released)
 		d.checkGateway(client)
+		systest.Until(t, "the released host to receive an outcome", func() bool {
+			reported, err := strconv.ParseUint(systest.Metric(d.gatewayAdmin, "proxy_gateway_outcomes_reported_total"), 10, 64)
+			return err == nil && reported > counted
+		})
 		d.dona("store check")
 		d.dona("store backup backup.db")
 		d.stopHost()
