@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/host/spawn/spawntest"
+	"github.com/dodona-project/dodona/internal/pooldemo"
 	"github.com/dodona-project/dodona/internal/systest"
 )
 
@@ -88,10 +89,10 @@ func TestWrongResultsFail(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var requests atomic.Int64
-			d := &demo{out: io.Discard, proxies: map[string]*proxy{"A": {}, "B": {}, "C": {}}}
+			d := &demo{out: io.Discard, proxies: map[string]*pooldemo.Proxy{"A": {}, "B": {}, "C": {}}}
 			d.gateway = systest.Serve(t, func(w http.ResponseWriter, _ *http.Request) {
 				n := int(requests.Add(1))
-				if n > 2*batchSize {
+				if n > 2*pooldemo.BatchSize {
 					cancel() // stands in for the timeout
 				}
 				w.WriteHeader(c.status)

@@ -8,47 +8,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"syscall"
 	"time"
 
 	"github.com/dodona-project/dodona/internal/childproc"
-	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
-	"github.com/dodona-project/dodona/sdk/worker/proxytest"
 )
-
-// target is the website that the demo requests. Only the demo's proxies can reach it.
-const target = "shop.example:80"
-
-// proxy stands in for a vendor's proxy. All traffic here comes from 127.0.0.1, so each proxy
-// has its own copy of the target, which responds with the proxy's name.
-type proxy struct {
-	url    string
-	server *proxytest.Server
-	site   *httptest.Server
-}
-
-func startProxy(name, scheme string) (*proxy, error) {
-	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, name) }))
-	options := proxytest.Options{Username: "user", Password: "secret", Hosts: map[string]string{target: site.Listener.Addr().String()}}
-	if scheme == "socks5" {
-		options.Protocol = controlplanev1.Proxy_PROTOCOL_SOCKS5
-	}
-	server, err := proxytest.Listen("127.0.0.1:0", options)
-	if err != nil {
-		site.Close()
-		return nil, err
-	}
-	return &proxy{fmt.Sprintf("%s://user:secret@127.0.0.1:%d", scheme, server.Proxy().GetPort()), server, site}, nil
-}
-
-func (p *proxy) close() {
-	p.server.Close()
-	p.site.Close()
-}
 
 // withPool starts a "dona pool serve --json" command, calls use with the gateway's address once
 // it is ready, and stops the command. An error includes the command's log.

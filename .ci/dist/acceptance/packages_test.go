@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 )
 
 // as runs commands as another user, with an empty environment.
@@ -66,6 +67,19 @@ func TestDeb(t *testing.T) {
 		system.run(t, "systemd-analyze", "security", "--offline=yes", "--threshold=20", file)
 	}
 	system.as("65534", "65534", "/usr/bin").run(t, "dona", "demo")
+	checkTour(t, system.as("65534", "65534", "/usr/bin"))
+}
+
+// checkTour runs the tour, and then reads the auditor's page, whose path is its last word.
+func checkTour(t *testing.T, user runner) {
+	out, err := user.tryWithin(10*time.Minute, "dona", "tour")
+	if err != nil {
+		t.Fatalf("dona tour: %v\n%s", err, out)
+	}
+	words := strings.Fields(out)
+	if page := user.run(t, "cat", words[len(words)-1]); !strings.Contains(page, "recorded calls from inside boundary eu") {
+		t.Errorf("the auditor's page has no conclusion:\n%s", page)
+	}
 }
 
 func TestRPM(t *testing.T) {

@@ -82,7 +82,7 @@ var requiredFlags = map[string]string{
 
 // withoutHost maps the commands that call no host to their exit code in this test.
 var withoutHost = map[string]int{
-	"bucket": cliapp.ExitOK, "version": cliapp.ExitOK, "completion": cliapp.ExitOK, "store restore": cliapp.ExitUsage, "store compact": cliapp.ExitUsage, "demo": cliapp.ExitConfig, "svid renew": cliapp.ExitUsage,
+	"bucket": cliapp.ExitOK, "version": cliapp.ExitOK, "completion": cliapp.ExitOK, "store restore": cliapp.ExitUsage, "store compact": cliapp.ExitUsage, "demo": cliapp.ExitConfig, "tour": cliapp.ExitConfig, "svid renew": cliapp.ExitUsage,
 	"attest verify": cliapp.ExitConfig, "attest verify-segments": cliapp.ExitConfig, "pool config check": cliapp.ExitOK, "validate": cliapp.ExitConfig,
 	"ship": cliapp.ExitUsage, "exec": cliapp.ExitUsage, "plugin cluster keygen": cliapp.ExitOK, "plugin cluster install": cliapp.ExitUsage,
 	"plugin install": cliapp.ExitUsage, "plugin lock": cliapp.ExitUsage, "plugin verify": cliapp.ExitUsage,

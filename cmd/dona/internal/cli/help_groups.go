@@ -8,7 +8,7 @@ type helpGroup struct{ title, names string }
 // commandGroups divides long lists of subcommands.
 var commandGroups = map[string][]helpGroup{
 	"dona": {
-		{"Release", "run proxy rollout compare status ui setup ship exec register demo"},
+		{"Release", "run proxy rollout compare status ui setup ship exec register demo tour"},
 		{"Feature flags", "flag segment explain bucket"},
 		{"Proxy pools", "pool"},
 		{"Configure services", "apply diff validate export policy region ingress share xds services service"},

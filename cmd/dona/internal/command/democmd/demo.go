@@ -1,5 +1,5 @@
-// Package democmd implements dona demo and its hidden demo-service command on top of package
-// demo. Package cli adds them to the command tree.
+// Package democmd implements dona demo, dona tour and their hidden demo-service command on top of
+// package demo. Package cli adds them to the command tree.
 package democmd
 
 import (
@@ -18,7 +18,7 @@ import (
 
 // Commands returns the top-level commands of this package.
 func Commands(a *cliapp.App) []*cobra.Command {
-	return []*cobra.Command{demoCommand(a), serviceCommand(a)}
+	return []*cobra.Command{demoCommand(a), tourCommand(a), serviceCommand(a)}
 }
 
 // ServePlugin never returns if a host has started this process as the demo's plugin.
@@ -53,34 +53,12 @@ Ctrl-C stops all its processes. On macOS, kill -9 leaves them running.`,
 				return cliapp.Failf("DEMO", "demo: cannot locate this executable: %v", err)
 			}
 			if host == "" {
-				host = filepath.Join(filepath.Dir(self), "dona-host")
-				if runtime.GOOS == "windows" {
-					host += ".exe"
-				}
+				host = beside(self, "dona-host")
 			}
-			if info, err := os.Stat(host); err != nil || info.IsDir() {
+			if !isFile(host) {
 				return cliapp.Configf("demo: dona-host not found at %s; run \"make build\" or set --dona-host", host)
 			}
-			report, err := demo.Run(cmd.Context(), demo.Options{
-				Host: host, Self: self, Command: os.Args[0],
-				Screen: a.ProgressScreen(), Environ: os.Environ(), UI: withUI, Plugin: withPlugin,
-			})
-			switch {
-			case cmd.Context().Err() != nil:
-				return err
-			case err != nil && report == nil:
-				return cliapp.Failf("DEMO", "demo: %v", err)
-			case a.JSON:
-				if outErr := a.PrintJSON(report); outErr != nil {
-					return outErr
-				}
-				if err != nil {
-					return &cliapp.Error{Exit: cliapp.ExitFailed, Kind: cliapp.KindReported, Message: err.Error()}
-				}
-			case err != nil:
-				return cliapp.Failf("DEMO", "%v", err)
-			}
-			return nil
+			return play(cmd, a, demo.Options{Host: host, Self: self, UI: withUI, Plugin: withPlugin})
 		},
 	}
 	cmd.Flags().StringVar(&host, "dona-host", "", "path to dona-host (default: next to this executable)")
@@ -90,10 +68,46 @@ Ctrl-C stops all its processes. On macOS, kill -9 leaves them running.`,
 	return cmd
 }
 
+// beside returns the path of a program in the directory of self.
+func beside(self, name string) string {
+	if runtime.GOOS == "windows" {
+		name += ".exe"
+	}
+	return filepath.Join(filepath.Dir(self), name)
+}
+
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.IsDir()
+}
+
+// play runs a demo or the tour, and prints its report.
+func play(cmd *cobra.Command, a *cliapp.App, o demo.Options) error {
+	o.Command, o.Screen, o.Environ = os.Args[0], a.ProgressScreen(), os.Environ()
+	report, err := demo.Run(cmd.Context(), o)
+	switch {
+	case cmd.Context().Err() != nil:
+		return err
+	case err != nil && report == nil:
+		return cliapp.Failf("DEMO", "%s: %v", cmd.Name(), err)
+	case a.JSON:
+		if outErr := a.PrintJSON(report); outErr != nil {
+			return outErr
+		}
+		if err != nil {
+			return &cliapp.Error{Exit: cliapp.ExitFailed, Kind: cliapp.KindReported, Message: err.Error()}
+		}
+	case err != nil:
+		return cliapp.Failf("DEMO", "%v", err)
+	}
+	return nil
+}
+
 // serviceCommand is the hidden command that the demo starts as its service processes.
 func serviceCommand(a *cliapp.App) *cobra.Command {
 	v := demo.Variant{Endpoints: 2, Latency: 5 * time.Millisecond}
 	var site demo.Website
+	var instance string
 	cmd := &cobra.Command{
 		Use:    "demo-service",
 		Short:  "Serve one variant of the demo service until stdin is closed",
@@ -101,6 +115,12 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 		Hidden: true,
 		Args:   cliapp.Args(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if instance != "" {
+				if err := demo.ServeInstance(cmd.Context(), instance, a.Stdin, a.Stderr); err != nil {
+					return cliapp.Failf("DEMO", "%v", err)
+				}
+				return nil
+			}
 			if site.Address != "" {
 				site.Variant = v.Name
 				if err := site.Serve(cmd.Context()); err != nil {
@@ -145,6 +165,7 @@ func serviceCommand(a *cliapp.App) *cobra.Command {
 	fl.IntVar(&v.NotFoundPercent, "not-found-percent", 0, "percentage of the other responses with status 404")
 	fl.StringVar(&site.Address, "website", "", "instead, serve the demo's website on this address until interrupted, without registering it")
 	fl.StringVar(&site.Without, "without", "", "path for which the website returns 404, such as /app.js or /cart")
+	fl.StringVar(&instance, "tour-instance", "", "instead, serve the instance of the tour's shop that this JSON object describes")
 	fl.BoolVar(&site.LoseOrders, "lose-orders", false, "with --website: confirm each cart without creating its order")
 	return cmd
 }

@@ -1,11 +1,12 @@
 // Package demo releases a small website with a real host, "dona proxy" and "dona run". The
 // rehearsal stops a version with a broken page, visitors stop one that cannot save, and a good
 // one is promoted. A plugin and the host are killed on the way. With Options.Plugin, a plugin
-// that is copied into the running host decides two releases instead. "dona demo" calls Run, and
-// "dona demo-service" calls Website.Serve or Serve.
+// that is copied into the running host decides two releases instead. With Options.Tour, the files
+// tour*.go show the whole system with mTLS. "dona demo" and "dona tour" call Run, and
+// "dona demo-service" calls Website.Serve, ServeInstance or Serve.
 //
 // Run fails if one of its claims was not observed. It leaves no process behind, even if
-// interrupted, and keeps its files only after a failure.
+// interrupted, and keeps its files only after a failure, except for the tour's audit report.
 package demo
 
 import (
@@ -40,6 +41,8 @@ type Options struct {
 	Environ []string         // for the children; DONA_ variables are left out
 	UI      bool             // print the console's address and run until interrupted
 	Plugin  bool             // play the plugin demo; Self must call ServePlugin
+	Tour    bool             // play the tour; Self must call ServePlugin
+	Gateway string           // path of proxy-gateway, for the tour
 }
 
 // ErrUnfulfilled says that something which the demo shows did not happen.
@@ -51,20 +54,28 @@ type Report struct {
 	Seconds float64 `json:"seconds"`
 	Seen    []Claim `json:"seen"`
 	Logs    string  `json:"logs,omitempty"` // directory that stays when something did not happen
+	Page    string  `json:"page,omitempty"` // the auditor's page, after the tour
 }
 
 // Run plays the demo to its end. The error is ErrUnfulfilled, wrapped with the
 // reasons, or that of ctx when it was interrupted; a report goes with none and with
 // ErrUnfulfilled.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	dir, err := os.MkdirTemp("", "dona-demo-")
+	prefix, limit := "dona-demo-", longest
+	if o.Tour {
+		prefix, limit = "dona-tour-", longestTour
+	}
+	dir, err := tempDir(prefix)
 	if err != nil {
 		return nil, fmt.Errorf("demo: cannot create a temporary directory: %w", err)
 	}
-	whole, cancel := context.WithTimeoutCause(ctx, longest, fmt.Errorf("timed out after %s", longest))
+	whole, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
 	defer cancel()
 
 	environ := spawn.Environ(o.Environ, dir)
+	if o.Tour {
+		environ = isolate(environ, dir)
+	}
 	s := &stage{
 		options: o, dir: dir, environ: environ,
 		story: newStory(o.Screen),
@@ -91,6 +102,15 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	return s.conclude(playErr, left)
 }
 
+// tempDir creates a temporary directory, and returns a path that is valid in any working directory.
+func tempDir(prefix string) (string, error) {
+	parent, err := filepath.Abs(os.TempDir())
+	if err != nil {
+		return "", err
+	}
+	return os.MkdirTemp(parent, prefix)
+}
+
 // conclude adds the last claims, and returns the report.
 func (s *stage) conclude(playErr error, left []string) (*Report, error) {
 	if playErr != nil {
@@ -107,7 +127,12 @@ func (s *stage) conclude(playErr error, left []string) (*Report, error) {
 			s.story.check(Claim{false, "cannot remove the temporary directory: " + err.Error()})
 		}
 	}
-	report := &Report{OK: len(s.story.failed) == 0, Seconds: s.story.elapsed().Seconds(), Seen: s.story.claims}
+	report := &Report{OK: len(s.story.failed) == 0, Seconds: s.story.elapsed().Seconds(), Seen: s.story.claims, Page: s.page}
+	if report.OK && s.options.Tour {
+		s.story.line(fmt.Sprintf("\nFinished in %.0f s. Open the auditor's page in a browser:", report.Seconds))
+		s.story.line("  " + render.Clean(s.page))
+		return report, nil
+	}
 	if report.OK && s.options.Plugin {
 		s.story.line(fmt.Sprintf("\nFinished in %.0f s. Next, write your own plugin, as PLUGINS.md shows:", report.Seconds))
 		s.story.line("  " + render.Clean(s.options.Command) + " plugin new analysis my-check")

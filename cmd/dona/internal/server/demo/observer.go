@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	grpcbackoff "google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/internal/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -36,9 +36,9 @@ type observer struct {
 func newObserver() *observer { return &observer{changed: make(chan struct{})} }
 
 // dialHost makes a connection that comes back quickly.
-func dialHost(target string) (*grpc.ClientConn, error) {
+func dialHost(target string, creds credentials.TransportCredentials) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+target,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithTransportCredentials(creds),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(8<<20)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           grpcbackoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},

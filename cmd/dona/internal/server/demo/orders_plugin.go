@@ -29,8 +29,8 @@ func ServePlugin(argv0 string) {
 func evaluateOrders(ctx context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.EvaluateReply, error) {
 	var total sales
 	for _, address := range req.GetCanaryAddresses() {
-		s, err := fetchSales(ctx, address)
-		if err != nil {
+		var s sales
+		if err := fetchJSON(ctx, address, salesPath, &s); err != nil {
 			return nil, err
 		}
 		total.Carts += s.Carts
@@ -46,16 +46,18 @@ func evaluateOrders(ctx context.Context, req *pluginv1.EvaluateRequest) (*plugin
 	}, nil
 }
 
-func fetchSales(ctx context.Context, address string) (s sales, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+salesPath, nil)
+func fetchJSON(ctx context.Context, address, path string, into any) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
 	if err != nil {
-		return s, err
+		return err
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return s, err
+		return err
 	}
 	defer response.Body.Close()
-	err = json.NewDecoder(response.Body).Decode(&s)
-	return s, err
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("GET %s returned %s", path, response.Status)
+	}
+	return json.NewDecoder(response.Body).Decode(into)
 }

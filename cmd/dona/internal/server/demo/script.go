@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/internal/comparison"
@@ -51,6 +53,11 @@ func (s *stage) play(ctx context.Context) error {
 	if s.options.Plugin {
 		acts = s.pluginActs()
 	}
+	if s.options.Tour {
+		t := &tour{stage: s}
+		defer t.closeClients()
+		acts = t.acts()
+	}
 	for _, act := range acts {
 		err := act(ctx)
 		if err != nil || len(s.story.failed) > 0 {
@@ -76,10 +83,9 @@ func (s *stage) opening(ctx context.Context) (err error) {
 	if s.ports, err = freePorts(); err != nil {
 		return err
 	}
-	if s.conn, err = dialHost(s.ports.grpc); err != nil {
+	if err := s.connect(insecure.NewCredentials()); err != nil {
 		return err
 	}
-	s.control, s.admin = donav1.NewControlPlaneClient(s.conn), donav1.NewHostAdminClient(s.conn)
 	if err := s.startHost(ctx); err != nil {
 		return err
 	}

@@ -41,12 +41,8 @@ const sayAfter = 3 * time.Second
 // answering. An error means that it could not serve, or that a host refused an
 // endpoint; one that is away is waited for.
 func Serve(ctx context.Context, v Variant, stdin io.Reader) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := cancelAtEOF(ctx, stdin)
 	defer cancel()
-	go func() {
-		_, _ = io.Copy(io.Discard, stdin) // its end is what counts
-		cancel()
-	}()
 	options := []dona.Option{dona.WithoutCache(), dona.WithCaller(v.Service, v.Region)}
 	if v.Credentials != nil {
 		options = append(options, dona.WithTransportCredentials(v.Credentials))
@@ -98,6 +94,16 @@ func Serve(ctx context.Context, v Variant, stdin io.Reader) error {
 	grace, stop := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer stop()
 	return errors.Join(failed, err, server.Shutdown(grace))
+}
+
+// cancelAtEOF returns a context that is canceled when stdin is closed, as by the parent's exit.
+func cancelAtEOF(ctx context.Context, stdin io.Reader) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		_, _ = io.Copy(io.Discard, stdin)
+		cancel()
+	}()
+	return ctx, cancel
 }
 
 // accepted waits until a host has accepted every endpoint, and says so. The error is

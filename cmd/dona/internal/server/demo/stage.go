@@ -1,8 +1,10 @@
 package demo
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,10 +14,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/spawn"
 	"github.com/dodona-project/dodona/internal/backoff"
+	"github.com/dodona-project/dodona/internal/childproc"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -42,10 +46,12 @@ type stage struct {
 	stopTraffic context.CancelFunc
 	background  sync.WaitGroup
 	stopWatch   context.CancelFunc
+	ended       bool // end has been called
 
 	plugins         map[int]string // every plugin process seen, by pid
 	facts           facts
 	rollbackApplied time.Time // when the proxy had applied the rollback of brokenSave
+	page            string    // path of the auditor's page, once the tour has written it
 }
 
 // ports are the listen addresses of the host, which keeps them across its restart, and of the proxy.
@@ -62,16 +68,29 @@ func freePorts() (ports, error) {
 	return ports{addresses[0], addresses[1], addresses[2], addresses[3]}, nil
 }
 
-// startHost starts the host and waits until it answers.
+// connect creates the clients of the host, which need not run yet.
+func (s *stage) connect(creds credentials.TransportCredentials) (err error) {
+	if s.conn, err = dialHost(s.ports.grpc, creds); err != nil {
+		return err
+	}
+	s.control, s.admin = donav1.NewControlPlaneClient(s.conn), donav1.NewHostAdminClient(s.conn)
+	return nil
+}
+
+// startHost starts a development host and waits until it responds.
 func (s *stage) startHost(ctx context.Context) error {
+	return s.launchHost(ctx, []string{"--dev", "--data-dir", filepath.Join(s.dir, "data")},
+		"DONA_PLUGINS_BACKOFF_MIN="+pluginDowntime.String(), "DONA_PLUGINS_BACKOFF_MAX="+(pluginDowntime+time.Second).String())
+}
+
+// launchHost starts a host on the stage's ports and waits until it responds.
+func (s *stage) launchHost(ctx context.Context, args []string, environ ...string) error {
 	log, err := s.logFile("host")
 	if err != nil {
 		return err
 	}
-	s.host, err = s.spawn.Start("host", s.options.Host, []string{
-		"--dev", "--data-dir", filepath.Join(s.dir, "data"),
-		"--grpc-listen", s.ports.grpc, "--bootstrap-listen", s.ports.bootstrap, "--http-listen", s.ports.http,
-	}, []string{"DONA_PLUGINS_BACKOFF_MIN=" + pluginDowntime.String(), "DONA_PLUGINS_BACKOFF_MAX=" + (pluginDowntime + time.Second).String()}, log)
+	args = append(args, "--grpc-listen", s.ports.grpc, "--bootstrap-listen", s.ports.bootstrap, "--http-listen", s.ports.http)
+	s.host, err = s.spawn.Start("host", s.options.Host, args, environ, log)
 	if err != nil {
 		return err
 	}
@@ -103,21 +122,41 @@ func (s *stage) applySteps(ctx context.Context, list string, duration time.Durat
 	if err := os.WriteFile(path, fmt.Appendf(nil, serviceFile, service, list, duration, strings.Join(checks, ", ")), 0o600); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, s.options.Self, "apply", "--host", s.ports.grpc, "--timeout", requestTimeout.String(), "-f", path)
-	cmd.Env = s.environ
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("dona apply: %w: %s", err, out)
+	_, err := s.run(ctx, s.options.Self, "apply", "--host", s.ports.grpc, "--timeout", requestTimeout.String(), "-f", path)
+	return err
+}
+
+// run runs a command in the stage's directory, and returns its standard output. The command
+// does not outlive ctx or this process.
+func (s *stage) run(ctx context.Context, program string, args ...string) ([]byte, error) {
+	var stdout, stderr bytes.Buffer
+	cmd := exec.Command(program, args...)
+	cmd.Dir, cmd.Env = s.dir, s.environ
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	group, err := childproc.Start(cmd, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	defer context.AfterFunc(ctx, group.Kill)()
+	group.Close()
+	if !cmd.ProcessState.Success() {
+		return nil, fmt.Errorf("%s %s: %s: %s%s", filepath.Base(program), strings.Join(args, " "), cmd.ProcessState, &stdout, &stderr)
+	}
+	return stdout.Bytes(), nil
 }
 
 // startDona starts a dona command that uses the demo's host.
 func (s *stage) startDona(name string, args ...string) (*spawn.Child, error) {
+	return s.startClient(name, s.options.Self, args...)
+}
+
+// startClient starts a program that end stops before the host.
+func (s *stage) startClient(name, program string, args ...string) (*spawn.Child, error) {
 	log, err := s.logFile(name)
 	if err != nil {
 		return nil, err
 	}
-	child, err := s.spawn.Start(name, s.options.Self, args, []string{"DONA_HOST=" + s.ports.grpc}, log)
+	child, err := s.spawn.Start(name, program, args, []string{"DONA_HOST=" + s.ports.grpc}, log)
 	if err != nil {
 		return nil, err
 	}
@@ -186,6 +225,10 @@ func (s *stage) plugin(ctx context.Context, kind, name string) (*donav1.PluginSt
 // end brings everything home and says what did not go. With gently, children are
 // asked to end and what they leave undone counts.
 func (s *stage) end(gently bool) (problems []string) {
+	if s.ended {
+		return nil
+	}
+	s.ended = true
 	if s.stopTraffic != nil {
 		s.stopTraffic()
 	}
