@@ -79,11 +79,12 @@ dist-quick:
 	$(GO) -C .ci/dist run . -out $(CACHE)/dist -platforms linux/$$($(GO) env GOARCH) $(if $(RELEASE),,-quick)
 
 .PHONY: run
-run: build ## run the demo: two broken versions of a website are stopped, and a good one is promoted
-	@$(BIN)/dona demo
+run: build ## run the tour: services with mTLS, a flag, plugins, two releases, residency and a proxy pool
+	@$(BIN)/dona tour
 
 .PHONY: demo
-demo: run ## alias for run
+demo: build ## run the website demo: two broken versions are stopped, and a good one is promoted
+	@$(BIN)/dona demo
 
 .PHONY: run-plugin
 run-plugin: build ## run the plugin demo: a plugin is copied into a running host, and decides two releases
