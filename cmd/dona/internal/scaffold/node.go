@@ -17,7 +17,12 @@ func (p *project) addNode() {
 	for _, name := range []string{"definition", "server", "certificate", "protocol", p.Kind} {
 		p.add("dodona/"+name+".js", p.source(nodeExample+"dodona/"+name+".js"))
 	}
-	p.render("dodona/build.js", "build.js")
+	if p.Kind == "probe" {
+		p.add("dodona/faults.js", p.source(nodeExample+"dodona/faults.js"))
+	}
+	for _, name := range []string{"build.js", "bundle.js", "files.js", "unpack.js"} {
+		p.render("dodona/"+name, name)
+	}
 	p.addProtoSources()
 }
 

@@ -23,7 +23,12 @@ func (p *project) addPython() {
 	for _, name := range []string{"__init__", "definition", "server", p.Kind} {
 		p.add("dodona/"+name+".py", p.source(pythonExample+"dodona/"+name+".py"))
 	}
-	p.render("dodona/build.py", "build.py")
+	if p.Kind == "probe" {
+		p.add("dodona/faults.py", p.source(pythonExample+"dodona/faults.py"))
+	}
+	for _, name := range []string{"build.py", "libraries.py", "unpack.py"} {
+		p.render("dodona/"+name, name)
+	}
 	packages := map[string]bool{}
 	for _, file := range protocolFiles(p.Kind) {
 		parts := strings.Split(pythonModuleName(file), ".")

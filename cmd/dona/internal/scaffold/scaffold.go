@@ -33,7 +33,7 @@ const (
 // MainFiles has the file that the author edits, by language.
 var MainFiles = map[string]string{Go: "main.go", Python: "main.py", Node: "main.ts"}
 
-//go:embed templates/*/*.tmpl templates/python/build.py templates/node/build.js
+//go:embed templates/*/*.tmpl templates/python/*.py templates/node/*.js
 var templates embed.FS
 
 // Options specify what is written.

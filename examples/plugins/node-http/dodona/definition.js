@@ -25,6 +25,7 @@ const fs = require('node:fs');
  * @property {Config} config
  * @property {AbortSignal} signal Aborts when the call times out or is canceled. Pass it to
  *   everything that waits.
+ * @property {number} timeout The milliseconds that are left, for a library that accepts no signal.
  */
 
 /**
@@ -35,6 +36,13 @@ const fs = require('node:fs');
  * @property {string} name
  * @property {(request: any, call: Call) => Promise<{detail?: string}>} handle
  */
+
+/** @type {(config: Config, signal: AbortSignal, deadline: number) => Call} */
+exports.newCall = (config, signal, deadline) => ({
+  config,
+  signal,
+  get timeout() { return Math.max(1, Math.ceil(deadline - Date.now())); },
+});
 
 /** @type {(code: number, message: string) => never} */
 function fail(code, message) {

@@ -1,7 +1,8 @@
 'use strict';
 // Serves a function as a probe plugin.
 
-const { run } = require('./definition');
+const { newCall, run } = require('./definition');
+const faults = require('./faults');
 const { milliseconds } = require('./protocol');
 
 /** @typedef {import('./definition').Call} Call */
@@ -10,19 +11,6 @@ const { milliseconds } = require('./protocol');
 /** @typedef {import('./generated/plugin/v1/CheckReply').CheckReply} CheckReply */
 
 const MAX_TIMEOUT = 60000;
-
-/**
- * The codes of the errors that the target causes.
- * @type {[RegExp, CheckReply['errorClass']][]}
- */
-const TARGET_FAULTS = [
-  [/^(ETIMEDOUT|UND_ERR_\w+_TIMEOUT)$/, 'ERROR_CLASS_TIMEOUT'],
-  [/^(ECONNREFUSED|EHOSTUNREACH)$/, 'ERROR_CLASS_REFUSED'],
-  [/^(ECONNRESET|EPIPE|UND_ERR_SOCKET)$/, 'ERROR_CLASS_RESET'],
-  [/^ENOTFOUND$/, 'ERROR_CLASS_DNS'],
-  [/^(EPROTO$|ERR_SSL_|ERR_TLS_)|CERT|LEAF_SIGNATURE/, 'ERROR_CLASS_TLS'],
-  [/^HPE_/, 'ERROR_CLASS_PROTOCOL'],
-];
 
 /**
  * Returns the host and port to check.
@@ -35,18 +23,16 @@ exports.endpoint = (request) => {
 };
 
 /**
- * Returns FAILURE for a network error that the target caused, and otherwise INCONCLUSIVE.
- * @type {(error: unknown, call: Call) => CheckReply}
+ * Returns FAILURE if the target caused the error or its cause, and otherwise INCONCLUSIVE.
+ * @type {(error: unknown, call: Pick<Call, 'signal'>) => CheckReply}
  */
 exports.checkError = (error, { signal }) => {
   if (signal.reason?.name === 'TimeoutError') {
     return { result: 'RESULT_FAILURE', errorClass: 'ERROR_CLASS_TIMEOUT', detail: 'request timed out' };
   }
-  const cause = Object(Object(error).cause ?? error); // fetch wraps the network's error
-  const detail = String(cause.message || cause.code || cause);
-  const fault = TARGET_FAULTS.find(([code]) => code.test(cause.code));
-  if (!fault || signal.aborted) return { result: 'RESULT_INCONCLUSIVE', detail: `the probe could not run the check: ${detail}` };
-  return { result: 'RESULT_FAILURE', errorClass: fault[1], detail };
+  const fault = faults.find(error);
+  if (!fault.errorClass || signal.aborted) return { result: 'RESULT_INCONCLUSIVE', detail: `the probe could not run the check: ${fault.detail}` };
+  return { result: 'RESULT_FAILURE', ...fault };
 };
 
 /**
@@ -59,15 +45,18 @@ exports.serve = (plugin, check) => run(plugin, {
   kind: 'probe',
   service: 'plugin.v1.Probe',
   name: 'Check',
-  async handle(request, { config, signal }) {
+  async handle(request, outer) {
+    const { config, signal } = outer;
     const began = process.hrtime.bigint();
     const ended = new AbortController();
     signal.addEventListener('abort', () => ended.abort());
     const timeout = milliseconds(request.timeout);
     const expire = () => ended.abort(new DOMException('the check timed out', 'TimeoutError'));
-    const timer = setTimeout(expire, timeout > 0 ? Math.min(timeout, MAX_TIMEOUT) : MAX_TIMEOUT);
+    const limit = timeout > 0 ? Math.min(timeout, MAX_TIMEOUT) : MAX_TIMEOUT;
+    const timer = setTimeout(expire, limit);
+    const call = newCall(config, ended.signal, Date.now() + Math.min(limit, outer.timeout));
     try {
-      const reply = (await check(request, { config, signal: ended.signal })) ?? { result: 'RESULT_INCONCLUSIVE' };
+      const reply = (await check(request, call)) ?? { result: 'RESULT_INCONCLUSIVE' };
       const ns = Number(process.hrtime.bigint() - began);
       return { ...reply, latency: reply.latency ?? { seconds: Math.floor(ns / 1e9), nanos: ns % 1e9 } };
     } finally {

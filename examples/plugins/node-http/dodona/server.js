@@ -6,6 +6,7 @@ const path = require('node:path');
 const util = require('node:util');
 const grpc = require('@grpc/grpc-js');
 const certificate = require('./certificate');
+const { newCall } = require('./definition');
 const protocol = require('./protocol');
 
 /** @typedef {import('./definition').Config} Config */
@@ -14,6 +15,7 @@ const protocol = require('./protocol');
 
 const MAX_MESSAGE = 16 << 20;
 const MAX_INSTANCES = 16384;
+const MAX_CALL = 1800000; // milliseconds
 const MAX_TEXT = 1000; // characters of a detail or an error
 
 /** @type {(level: string, message: string) => void} */
@@ -70,7 +72,7 @@ class Server {
 
   /**
    * Wraps a handler, so that a drain waits for it and its exceptions become errors.
-   * @param {(request: any, signal: AbortSignal) => Promise<object>} handler
+   * @param {(request: any, signal: AbortSignal, deadline: number) => Promise<object>} handler
    * @returns {grpc.handleUnaryCall<any, object>}
    */
   #unary(handler) {
@@ -81,7 +83,7 @@ class Server {
       }
       const canceled = new AbortController();
       call.on('cancelled', () => canceled.abort()); // also when its deadline has passed
-      const done = handler(call.request, canceled.signal).then((reply) => callback(null, reply), (err) => {
+      const done = handler(call.request, canceled.signal, Number(call.getDeadline())).then((reply) => callback(null, reply), (err) => {
         if (err instanceof UnknownInstance) return callback({ code: grpc.status.FAILED_PRECONDITION, details: err.message });
         if (!canceled.signal.aborted) console.error('the call failed:', err);
         // gRPC sends the text in a header, where the escapes of other characters are long.
@@ -109,10 +111,10 @@ class Server {
 
   /** @param {Method} method */
   call(method) {
-    return this.#unary(async (request, signal) => {
+    return this.#unary(async (request, signal, deadline) => {
       const config = this.#instances.get(request.instanceId);
       if (!config) throw new UnknownInstance('unknown instance');
-      const reply = await method.handle(request, { config, signal });
+      const reply = await method.handle(request, newCall(config, signal, Math.min(deadline, Date.now() + MAX_CALL)));
       // The buffer repairs a character that the cut has split.
       return { ...reply, detail: Buffer.from((reply.detail ?? '').slice(0, MAX_TEXT)).toString() };
     });

@@ -1,17 +1,13 @@
 """Serves a function as a probe plugin."""
 
-import errno
-import socket
-import ssl
 import time
-import urllib.error
 from collections.abc import Callable
-from http.client import BadStatusLine, IncompleteRead, LineTooLong
 from typing import Optional
 
 from controlplane.v1 import controlplane_pb2 as pb
 from plugin.v1.probe_pb2 import CheckReply, CheckRequest
 
+from . import faults
 from .definition import Call, Config, Method, Plugin, run
 
 __all__ = [
@@ -35,34 +31,17 @@ def endpoint(request: CheckRequest) -> tuple[str, int]:
 
 
 def check_error(error: Exception) -> CheckReply:
-    """Returns FAILURE for a network error that the target caused, and otherwise INCONCLUSIVE."""
-    if isinstance(error, urllib.error.HTTPError):
-        return CheckReply(
-            result="RESULT_FAILURE", error_class="ERROR_CLASS_TARGET_STATUS", status=error.code
-        )
-    if isinstance(error, urllib.error.URLError) and isinstance(error.reason, Exception):
-        error = error.reason
-    error_class = _target_fault(error)
-    if error_class is None:
-        detail = f"the probe could not run the check: {error}"
+    """Returns FAILURE if the target caused the error or its cause, and otherwise INCONCLUSIVE."""
+    fault = faults.find(error)
+    if fault.error_class is None:
+        detail = f"the probe could not run the check: {fault.detail}"
         return CheckReply(result="RESULT_INCONCLUSIVE", detail=detail)
-    return CheckReply(result="RESULT_FAILURE", error_class=error_class, detail=str(error))
-
-
-def _target_fault(error: Exception) -> Optional[int]:
-    code = getattr(error, "errno", None)
-    if isinstance(error, socket.gaierror) and code not in (socket.EAI_NONAME, socket.EAI_NODATA):
-        return None  # the name server failed
-    unreachable = code in (errno.ECONNREFUSED, errno.EHOSTUNREACH)
-    classes: list[tuple[int, bool]] = [
-        (pb.ERROR_CLASS_DNS, isinstance(error, socket.gaierror)),
-        (pb.ERROR_CLASS_TIMEOUT, isinstance(error, (TimeoutError, socket.timeout))),
-        (pb.ERROR_CLASS_TLS, isinstance(error, ssl.SSLError)),
-        (pb.ERROR_CLASS_REFUSED, unreachable),
-        (pb.ERROR_CLASS_RESET, isinstance(error, (ConnectionError, IncompleteRead))),
-        (pb.ERROR_CLASS_PROTOCOL, isinstance(error, (BadStatusLine, LineTooLong))),
-    ]
-    return next((error_class for error_class, matches in classes if matches), None)
+    return CheckReply(
+        result="RESULT_FAILURE",
+        error_class=getattr(pb, "ERROR_CLASS_" + fault.error_class),
+        status=fault.status,
+        detail=fault.detail,
+    )
 
 
 def serve(plugin: Plugin, check: Callable[[CheckRequest, Call], Optional[CheckReply]]) -> None:

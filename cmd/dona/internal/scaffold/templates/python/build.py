@@ -1,59 +1,186 @@
-"""Packs the plugin's .py files into one executable zip archive. Do not edit.
+"""Packs the plugin, its data files and its libraries into one executable zip archive. Do not edit.
 
 Usage: python3 -m dodona.build OUTPUT [INTERPRETER]
 """
 
+import ast
+import dataclasses
 import importlib.util
 import os
+import re
+import subprocess
 import sys
+import tempfile
 import traceback
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
-MAIN = b'import runpy\nrunpy.run_module("main", run_name="__main__")\n'
+import dodona.libraries as libraries
+import dodona.unpack as unpack
+
+LIBRARIES = ".libraries/"
+NATIVE = re.compile(r"\.(so|dylib)(\.|$)")
+# More would exceed the size of a cluster plugin, or the time that a plugin has to start.
+MAX_LIBRARY_BYTES = 200 << 20
+MAX_LIBRARY_FILES = 8000
 
 
-def sources(directory: Path) -> Iterator[Path]:
-    """Yields the .py files, except hidden ones and those of virtual environments."""
+@dataclasses.dataclass
+class Archive:
+    interpreter: str
+    files: dict[str, bytes] = dataclasses.field(default_factory=dict)
+    executables: set[str] = dataclasses.field(default_factory=set)
+    # The variables of unpack.py.
+    settings: dict[str, object] = dataclasses.field(default_factory=dict)
+
+    def add(self, name: str, path: Path) -> None:
+        self.files[name] = path.read_bytes()
+        if path.suffix != ".py" and path.stat().st_mode & 0o100:
+            self.executables.add(name)
+
+    def write(self, output: Path) -> None:
+        main = Path(unpack.__file__).read_text().splitlines()
+        for name, value in self.settings.items():
+            setting = f"{name} = {value!a}"
+            main = [setting if line.startswith(name + " =") else line for line in main]
+        files = {**self.files, "__main__.py": "\n".join(main).encode()}
+        # Python finds a package without __init__.py only if its directory has an entry.
+        directories = {f"{parent}/" for name in files for parent in list(Path(name).parents)[:-1]}
+        files.update(dict.fromkeys(directories, b""))
+
+        output.parent.mkdir(parents=True, exist_ok=True)
+        with output.open("wb") as file:
+            file.write(b"#!" + os.fsencode(self.interpreter) + b"\n")
+            # Without timestamps, the same sources produce the same digest. Without compression, a
+            # host can recognize the file as a plugin by the handshake's cookie.
+            with zipfile.ZipFile(file, "w") as archive:
+                for name in sorted(files):
+                    entry = zipfile.ZipInfo(name)
+                    entry.external_attr = (0o700 if name in self.executables else 0o600) << 16
+                    if name.startswith(LIBRARIES):
+                        entry.compress_type = zipfile.ZIP_DEFLATED
+                    archive.writestr(entry, files[name], compresslevel=1)
+        output.chmod(0o755)
+
+
+def project_files(directory: Path) -> Iterator[Path]:
+    """Yields the files, except hidden ones and those of virtual environments."""
     for path in sorted(directory.iterdir()):
-        if path.name.startswith(".") or (path / "pyvenv.cfg").exists():
+        is_generated = path.name == "__pycache__" or (path / "pyvenv.cfg").exists()
+        if path.name.startswith(".") or is_generated:
             continue
         if path.is_dir():
-            yield from sources(path)
-        elif path.suffix == ".py":
+            yield from project_files(path)
+        elif path.is_file():
             yield path
 
 
-def build(output: Path, interpreter: str) -> None:
-    if importlib.util.find_spec("google.protobuf.internal.builder") is None:
-        sys.exit(f"this plugin requires protobuf 3.20 or later; {sys.executable} has an older one")
-    if not os.path.isabs(interpreter) or len(interpreter.split()) > 1:
-        sys.exit(f"the interpreter must be an absolute path without spaces, got {interpreter!r}")
-    files = {path.as_posix(): path.read_bytes() for path in sources(Path("."))}
-    for name, source in files.items():
+def is_elsewhere(path: str) -> bool:
+    """A string with a leading slash may be appended to the plugin's directory."""
+    return "://" in path or (path.startswith("/") and not os.path.exists(path.split("/")[1]))
+
+
+def scan(sources: dict[str, bytes]) -> tuple[set[str], set[str]]:
+    """Returns the modules that the sources import, and the parts of their relative paths."""
+    imports: set[str] = set()
+    words: set[str] = set()
+    for name, source in sources.items():
         try:
             compile(source, name, "exec")
         except SyntaxError as error:
             sys.exit("".join(traceback.format_exception_only(type(error), error)).rstrip())
-    files["__main__.py"] = MAIN
-    # Python finds a package without __init__.py only if its directory has an entry.
-    directories = {f"{parent}/" for name in files for parent in list(Path(name).parents)[:-1]}
-    files.update(dict.fromkeys(directories, b""))
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.Import):
+                imports.update(alias.name for alias in node.names)
+            elif isinstance(node, ast.ImportFrom) and node.level == 0:
+                imports.add(node.module or "")
+            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+                if not name.startswith("dodona/") and not is_elsewhere(node.value):
+                    words.update(node.value.split("/"))
+    return set(map(libraries.module_name, imports)), words
 
-    output.parent.mkdir(parents=True, exist_ok=True)
-    with output.open("wb") as file:
-        file.write(b"#!" + os.fsencode(interpreter) + b"\n")
-        # Without timestamps, the same sources produce the same digest. Without compression, a
-        # host can recognize the file as a plugin by the handshake's cookie.
-        with zipfile.ZipFile(file, "w") as archive:
-            for name in sorted(files):
-                archive.writestr(zipfile.ZipInfo(name), files[name])
-    output.chmod(0o755)
-    print(f"built {output}, which runs with {interpreter}")
+
+def add_libraries(archive: Archive, imports: set[str]) -> set[str]:
+    """Adds those of a virtual environment, and returns the imported modules among them."""
+    venv = libraries.environment()
+    if venv is None:
+        return set()
+    paths = libraries.required(libraries.site_packages(venv), imports)
+    if not paths:
+        return set()
+    size = sum(path.stat().st_size for path in paths.values())
+    if size > MAX_LIBRARY_BYTES or len(paths) > MAX_LIBRARY_FILES:
+        print(f"warning: the libraries are too large to include, so every host requires {venv}")
+        archive.interpreter = str(venv / "bin" / "python")
+        return set()
+    for name, path in paths.items():
+        archive.add(LIBRARIES + name, path)
+    added = {name: text for name, text in archive.files.items() if name.startswith(LIBRARIES)}
+    archive.files.update(libraries.compiled(added))
+    archive.settings["UNPACK"] = True
+    if sys.prefix != sys.base_prefix:
+        archive.interpreter = os.path.join(sys.base_prefix, "bin", libraries.PYTHON)
+    modules = imports & {libraries.module_name(Path(name).parts[0]) for name in paths}
+    print(f"libraries from {venv}: {', '.join(sorted(modules))}")
+    if any(NATIVE.search(name) for name in paths):
+        archive.settings["NATIVE_PLATFORM"] = unpack.platform()
+        print(f"native code: the hosts require {unpack.platform()}")
+    return modules
+
+
+def describe(output: Path) -> str:
+    """Starts the built file as a host does, and returns its description if it has one."""
+    with tempfile.TemporaryDirectory() as home:
+        env = {"PATH": os.environ.get("PATH", ""), "HOME": home, "TMPDIR": home, "LANG": "C.UTF-8"}
+        try:
+            command = [str(output.resolve()), "--describe"]
+            result = subprocess.run(command, cwd=home, env=env, capture_output=True, timeout=60)
+        except (OSError, subprocess.TimeoutExpired) as error:
+            problem = str(error)
+        else:
+            if result.returncode == 0:
+                return result.stdout.decode(errors="replace")
+            problem = result.stderr.decode(errors="replace").rstrip()
+    print(f"warning: {output} does not start on this machine:\n{problem}")
+    return ""
+
+
+def build(output: Path, interpreter: str) -> None:
+    """Without an interpreter, it selects one and includes a virtual environment's libraries."""
+    if importlib.util.find_spec("google.protobuf.internal.builder") is None:
+        sys.exit(f"this plugin requires protobuf 3.20 or later; {sys.executable} has an older one")
+    archive = Archive(interpreter or sys.executable)
+    paths = list(project_files(Path(".")))
+    for path in paths:
+        if path.suffix == ".py":
+            archive.add(path.as_posix(), path)
+    imports, words = scan(archive.files)
+
+    # A file that the sources do not name may be a secret, or change between builds.
+    own = [path for path in paths if path.parts[0] not in ("dodona", output.parts[0])]
+    data = [path for path in own if path.suffix != ".py" and words.intersection(path.parts)]
+    for path in data:
+        archive.add(path.as_posix(), path)
+    if data:
+        archive.settings["UNPACK"] = True
+        print(f"data files: {', '.join(map(str, data))}")
+
+    included = set() if interpreter else add_libraries(archive, imports)
+    if others := libraries.of_system(imports - included - {"grpc", "google", "cryptography"}):
+        print(f"libraries that every host requires: {', '.join(others)}")
+    path_text = archive.interpreter
+    if not os.path.isabs(path_text) or len(path_text.split()) > 1:
+        sys.exit(f"the interpreter must be an absolute path without spaces, got {path_text!r}")
+    archive.write(output)
+    description = "" if interpreter else describe(output)
+    if included:
+        archive.settings["DESCRIPTION"] = description
+        archive.write(output)
+    print(f"built {output}, which runs with {archive.interpreter}")
 
 
 if __name__ == "__main__":
     if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
-    build(Path(sys.argv[1]), sys.argv[2] if sys.argv[2:] else sys.executable)
+    build(Path(sys.argv[1]), sys.argv[2] if sys.argv[2:] else "")
