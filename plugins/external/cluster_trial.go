@@ -108,6 +108,8 @@ var (
 		"sh": {"-n"}, "dash": {"-n"}, "bash": {"-O", "extglob", "-n"},
 		"python3": {"-I", "-c", "import sys; sys.tracebacklimit = 0; compile(sys.stdin.buffer.read(), 'script', 'exec')"},
 	}
+	// offline keeps a CA bundle out of the staging directory. A syntax check makes no requests.
+	offline = map[string]string{"SSL_CERT_FILE": ""}
 	// scriptEnd may be followed by data, or by code in another language.
 	scriptEnd = regexp.MustCompile(`(?m)^(exit\b|exec +[\w/])`)
 )
@@ -135,7 +137,7 @@ func (m *Member) checkScript(ctx context.Context, s staged) error {
 	var output []byte
 	for _, source := range []string{scriptEnd.Split(text, 2)[0], text} {
 		cmd := exec.CommandContext(ctx, interpreter, args...)
-		cmd.Stdin, cmd.Env = strings.NewReader(source), runner.Environment(m.Dir.path(stageDir), "info", nil)
+		cmd.Stdin, cmd.Env = strings.NewReader(source), runner.Environment(m.Dir.path(stageDir), "info", offline)
 		if output, err = cmd.CombinedOutput(); err == nil {
 			return nil
 		}

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 
 	goplugin "github.com/hashicorp/go-plugin"
 	"google.golang.org/grpc"
@@ -20,6 +18,7 @@ import (
 // Environment is the whole environment of a plugin, but for what go-plugin adds, in
 // order: nothing else of this process's own is passed on. private is the directory that
 // it may write to, level the least that it is to log; own is added, and wins.
+// It may write a CA bundle to private.
 func Environment(private, level string, own map[string]string) []string {
 	get := func(k, fallback string) string {
 		if v := os.Getenv(k); v != "" {
@@ -37,7 +36,7 @@ func Environment(private, level string, own map[string]string) []string {
 		"GOMAXPROCS":     fmt.Sprint(min(runtime.NumCPU(), 4)),
 		wire.LogLevelEnv: level,
 	}
-	maps.Copy(env, NetworkEnvironment(own))
+	maps.Copy(env, runtimeNetwork(private, own))
 	maps.Copy(env, own)
 	list := make([]string, 0, len(env))
 	for k, v := range env {
@@ -45,38 +44,6 @@ func Environment(private, level string, own map[string]string) []string {
 	}
 	slices.Sort(list)
 	return list
-}
-
-// NetworkEnvironment returns a plugin's CA and proxy variables: those in own, and
-// otherwise this process's.
-func NetworkEnvironment(own map[string]string) map[string]string {
-	env := map[string]string{}
-	for _, upper := range []string{"SSL_CERT_FILE", "SSL_CERT_DIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"} {
-		names := []string{upper, strings.ToLower(upper)}
-		overridden := slices.ContainsFunc(names, func(name string) bool { _, ok := own[name]; return ok })
-		for _, name := range names {
-			value := os.Getenv(name)
-			if overridden {
-				value = own[name]
-			} else if strings.HasPrefix(name, "SSL_") {
-				value = absolute(value) // the plugin has another working directory
-			}
-			if value != "" {
-				env[name] = value
-			}
-		}
-	}
-	return env
-}
-
-func absolute(list string) string {
-	paths := filepath.SplitList(list)
-	for i, path := range paths {
-		if abs, err := filepath.Abs(path); err == nil && path != "" {
-			paths[i] = abs
-		}
-	}
-	return strings.Join(paths, string(filepath.ListSeparator))
 }
 
 // Connection is what go-plugin is given as the one plugin of a set: it tells it that
