@@ -87,6 +87,21 @@ func BenchmarkCall(b *testing.B) {
 	})
 }
 
+// BenchmarkStart measures a host's start of a built-in plugin until it accepts calls.
+func BenchmarkStart(b *testing.B) {
+	for b.Loop() {
+		b.StopTimer()
+		o := newOptions(b)
+		o.Logger = nil
+		h := startHost(b, o)
+		b.StartTimer()
+		await(b, h, plugins.KindStrategy, "turns")
+		b.StopTimer()
+		h.Stop(b.Context())
+		b.StartTimer()
+	}
+}
+
 func callBare(b *testing.B, conn grpc.ClientConnInterface) {
 	client, req := pluginv1.NewStrategyClient(conn), benchRequest()
 	// With a deadline, as any caller has one.

@@ -120,7 +120,8 @@ func RunAlone(ctx context.Context, file File, most int) (runner.Outcome, error) 
 	return runOnce(ctx, file, most, dir, nil, nil)
 }
 
-// runOnce runs a file in a directory, which is removed afterwards.
+// runOnce runs a file in a directory, which is removed afterwards. If the program printed a
+// stack trace, the outcome's LastLine is its error.
 func runOnce(ctx context.Context, file File, most int, dir string, started, ended func(pgid int)) (runner.Outcome, error) {
 	defer func() { _ = image.Remove(dir) }()
 	private := filepath.Join(dir, "tmp")
@@ -131,11 +132,17 @@ func runOnce(ctx context.Context, file File, most int, dir string, started, ende
 	if err != nil {
 		return runner.Outcome{}, err
 	}
-	return runner.Output(ctx, runner.Config{
+	stderr := newOutput(hclog.NewNullLogger(), nil, func(int) {})
+	for _, secret := range (PluginConfig{}).masked() { // the password of an inherited proxy
+		stderr.mask.hold(secret)
+	}
+	out, err := runner.Output(ctx, runner.Config{
 		Name: filepath.Base(file.Path), Path: file.Path, Program: program, Args: file.Args,
 		Env: runner.Environment(private, hclog.Info.String(), nil), Dir: private, SocketDir: private,
-		Started: started, Ended: ended,
+		Started: started, Ended: ended, Stderr: stderr.stderr,
 	}, most)
+	out.LastLine = stderr.cause()
+	return out, err
 }
 
 func closed(c <-chan struct{}) bool {

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
+	"github.com/dodona-project/dodona/plugins/internal/mtls"
 	"github.com/dodona-project/dodona/plugins/restrict"
 	"github.com/dodona-project/dodona/plugins/runner"
 	"github.com/dodona-project/dodona/plugins/watchdog"
@@ -162,8 +163,12 @@ func (g *generation) begin(ctx context.Context) error {
 func (g *generation) connect(ctx context.Context, tmp string) error {
 	ctx, cancel := context.WithTimeout(ctx, g.limits.Handshake)
 	defer cancel()
+	identity, err := mtls.NewClient()
+	if err != nil {
+		return err
+	}
 	var catch connCatcher
-	config := g.clientConfig(tmp, &catch)
+	config := g.clientConfig(tmp, identity, &catch)
 	g.client = goplugin.NewClient(config)
 	done := make(chan error, 1)
 	var conn *grpc.ClientConn
@@ -239,7 +244,7 @@ func (g *generation) versionError(ctx context.Context, err error) error {
 	return err
 }
 
-func (g *generation) clientConfig(tmp string, catch *connCatcher) *goplugin.ClientConfig {
+func (g *generation) clientConfig(tmp string, identity mtls.Client, catch *connCatcher) *goplugin.ClientConfig {
 	return &goplugin.ClientConfig{
 		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
 		VersionedPlugins: pluginSets(g.protocols),
@@ -257,14 +262,14 @@ func (g *generation) clientConfig(tmp string, catch *connCatcher) *goplugin.Clie
 				Stdout:       g.output.stdout,
 				Started:      func(pgid int) { g.watchdog.Add(pgid, g.dir) },
 				Ended:        g.watchdog.Remove,
-			}, cmd.Env)
+			}, append(cmd.Env, identity.Env))
 			g.process.Store(p)
 			return p, nil
 		},
 		StartTimeout:     g.limits.Handshake + time.Second, // ours comes first
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
 		Logger:           hclog.NewNullLogger(), // it says nothing that we do not say better
-		AutoMTLS:         true,
+		TLSConfig:        identity.Config,
 		SkipHostEnv:      true,
 		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: g.dir},
 		SyncStdout:       &lineWriter{line: g.output.stdout},

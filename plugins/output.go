@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/dodona-project/dodona/plugins/internal/lastoutput"
 	"github.com/dodona-project/dodona/plugins/runner"
 )
 
@@ -44,11 +45,7 @@ type output struct {
 	tokens float64
 	filled time.Time
 	missed int
-
-	// The first line of a panic that ends the process: the stacks that follow it
-	// are longer than what is kept.
-	headline  string
-	headlined time.Time
+	errors lastoutput.Tracker // of stderr; a stack trace can be longer than what is kept
 }
 
 func newOutput(logger hclog.Logger, secrets map[string]string, dropped func(int)) *output {
@@ -94,18 +91,10 @@ func (o *output) hiding(raw []byte) func(string) string {
 	return func(s string) string { return o.mask.replace(s, cut) }
 }
 
-// headlineFor is how long after it a process must end for a panic's first line to
-// be why: some programs only print one.
-const headlineFor = 10 * time.Second
-
 // keep adds to the last lines; the caller holds mu.
 func (o *output) keep(k kept) {
-	if !k.stdout && strings.HasPrefix(k.text, "{") {
-		o.headline = "" // it logs on: that was not its end
-	}
-	if !k.stdout && (strings.HasPrefix(k.text, "panic: ") || strings.HasPrefix(k.text, "fatal error: ")) &&
-		(o.headline == "" || time.Since(o.headlined) > headlineFor) {
-		o.headline, o.headlined = k.text, time.Now()
+	if !k.stdout {
+		o.errors.Add(k.text)
 	}
 	o.last = append(o.last, k)
 	size := 0
@@ -153,20 +142,18 @@ func (o *output) digest() string {
 	return hex.EncodeToString(sum[:])
 }
 
-// cause returns the line that says best why a process died: of a panic, else
-// the last one of stderr, else the last one of stdout.
+// cause returns the best explanation of why a process exited: the error of a stack trace, else
+// the last line of stderr, else that of stdout.
 func (o *output) cause() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	best := ""
-	if o.headline != "" && time.Since(o.headlined) < headlineFor {
-		return clip(o.headline, maxCauseLen)
+	best, structured := o.errors.LogLine()
+	if best != "" && !structured {
+		return o.errors.Cause().String()
 	}
-	for _, stdout := range []bool{true, false} {
-		for _, l := range o.last {
-			if l.stdout == stdout && strings.TrimSpace(l.text) != "" {
-				best = l.text
-			}
+	for _, l := range o.last {
+		if !structured && strings.TrimSpace(l.text) != "" {
+			best = l.text
 		}
 	}
 	_, msg, fields := parseLine([]byte(best), o.hiding([]byte(best)))

@@ -181,7 +181,7 @@ func describe(ctx context.Context, run plugins.Run, file plugins.File, within ti
 	file.Args = []string{"--describe"}
 	out, err := run(ctx, file, describeMost)
 	var refused *runner.StartError
-	words := line.Of(out.LastLine, 300)
+	words := line.Of(out.LastLine, 450)
 	if words != "" {
 		words = "; last output: " + words
 	}

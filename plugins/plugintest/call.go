@@ -25,7 +25,7 @@ func Call(ctx context.Context, t Target, evaluate *pluginv1.EvaluateRequest, che
 	}
 	s, err := open(ctx, t)
 	if err != nil {
-		return nil, nil, err
+		return nil, startOutput(err), err
 	}
 	defer func() {
 		s.close()

@@ -21,7 +21,6 @@ import (
 
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/analysis"
-	"github.com/dodona-project/dodona/plugins/probe"
 	"github.com/dodona-project/dodona/plugins/strategy"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -33,12 +32,15 @@ type caller struct {
 	*session
 	config *structpb.Struct
 	peer   string // host:port of the server that the plugin may ask
+
+	waits   bool // the probe waits for this peer until its timeout, so checks get briefTimeout
+	results tally
 }
 
 // caller makes one. text is the configuration as the target has it.
 func (s *session) caller(text string, p *peer) (*caller, error) {
 	config, err := parseConfig(text, p.address)
-	return &caller{session: s, config: config, peer: p.address}, err
+	return &caller{session: s, config: config, peer: p.address, waits: s.target.waits && p.responds}, err
 }
 
 // call makes one good call through the kind's facade. A strategy has to answer it;
@@ -50,9 +52,11 @@ func (c *caller) call(ctx context.Context) error {
 		_, err = strategy.New(c).CompileWith(ctx, c.id.Name, c.config, candidates(5, 1))
 		return err
 	case plugins.KindProbe:
-		_, err = probe.New(c).Check(ctx, c.id.Name, c.config, c.endpoint(callWait))
+		err = c.check(ctx)
 	default:
-		_, err = analysis.New(c).Evaluate(ctx, c.id.Name, c.query())
+		var m analysis.Measurement
+		m, err = analysis.New(c).Evaluate(ctx, c.id.Name, c.query())
+		c.results.add(err == nil && !m.Failed && !m.Invalid, c.reason(m.Detail, err))
 	}
 	return unlessUnable(err)
 }

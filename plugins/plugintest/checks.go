@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/internal/lastoutput"
 	"github.com/dodona-project/dodona/plugins/runner"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -24,6 +25,7 @@ import (
 func checkStart(ctx context.Context, r *run) error {
 	s, err := open(ctx, r.target)
 	if err != nil {
+		r.output = startOutput(err)
 		return broke("resolve the startup error; plugins must implement docs/reference/plugin-protocol.md, and docs/operations/troubleshooting.md lists common errors", "%v", err)
 	}
 	r.open = append(r.open, s.close)
@@ -86,15 +88,19 @@ func describeFlag(ctx context.Context, r *run, said *pluginv1.DescribeReply) err
 		return err
 	}
 	defer remove()
+	var last lastoutput.Tracker
+	redact := r.target.redactor()
 	out, err := runner.Output(ctx, runner.Config{
 		Name: "describe", Path: r.target.path, Args: append(r.target.args[:len(r.target.args):len(r.target.args)], "--describe"),
 		Env: runner.Environment(dir, "info", r.target.env), Dir: dir, SocketDir: dir,
+		Stderr: func(line []byte) { last.Add(redact(string(line))) },
 	}, 512<<10)
 	switch {
 	case err != nil:
 		return broke(do, "--describe failed: %v", err)
 	case out.Exit.Code != 0:
-		return broke(do, "--describe exited with %s; last output: %.200q", out.Exit, out.LastLine)
+		cause := last.Cause()
+		return broke(do, "--describe exited with %s; last output: %q%s", out.Exit, cause.Error, cause.Context)
 	}
 	printed := new(pluginv1.DescribeReply)
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(bytes.TrimSpace(out.Stdout), printed); err != nil {
@@ -223,6 +229,7 @@ func checkConcurrency(ctx context.Context, r *run) error {
 	if err := c.alive(); err != nil {
 		return broke(do, "after %d calls at concurrency %d, %v", n, atOnce, err)
 	}
+	r.warning = c.results.warning()
 	return nil
 }
 
@@ -233,9 +240,7 @@ func checkInputs(ctx context.Context, r *run) error {
 		return err
 	}
 	for _, in := range c.inputs() {
-		call, cancel := context.WithTimeout(ctx, callWait)
-		err := c.send(call, in.req)
-		cancel()
+		err := c.try(ctx, in.req)
 		if status.Code(err) == codes.Unavailable {
 			if end := c.fate(); end != nil {
 				return broke(do, "%s: %v", in.what, end)
@@ -262,9 +267,7 @@ func checkPanic(ctx context.Context, r *run) error {
 			defer cancel()
 			good <- c.call(call)
 		}()
-		call, cancel := context.WithTimeout(ctx, callWait)
-		_ = c.send(call, in.req)
-		cancel()
+		_ = c.try(ctx, in.req)
 		err := <-good
 		if end := c.alive(); end != nil {
 			return broke(do, "%s: %v", in.what, end)

@@ -60,7 +60,7 @@ func checkLogs(ctx context.Context, r *run) error {
 		_ = c.call(shortly(ctx))
 	}
 	for _, in := range c.inputs() {
-		_ = c.send(shortly(ctx), in.req)
+		_ = c.try(shortly(ctx), in.req)
 	}
 	c.process.CutLifeline() // its last words belong to it
 	select {
@@ -101,6 +101,9 @@ func checkLeaks(ctx context.Context, r *run) error {
 		n = 1_000
 	}
 	workers := min(16, c.concurrency())
+	if c.waits {
+		n = min(n, 1_000*workers)
+	}
 	batch := func(n int) (usage, error) {
 		if err := c.many(ctx, n, workers); err != nil {
 			return usage{}, broke("fix the failing calls first", "%v", err)

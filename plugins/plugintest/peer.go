@@ -31,23 +31,27 @@ func substitute(v *structpb.Value, address string) {
 
 // A peer is a server that a plugin under test may ask.
 type peer struct {
-	address string
-	close   func()
+	address  string
+	responds bool
+	close    func()
 }
 
-// talking answers every HTTP request with 200.
+// headerWait is how long the HTTP server waits for a request.
+const headerWait = 10 * time.Second
+
+// talking answers every HTTP request with 200, and closes the connections of other protocols.
 func talking() (*peer, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	s := &http.Server{
-		ReadHeaderTimeout: 10 * time.Second,
+		ReadHeaderTimeout: headerWait,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") }),
 	}
 	served := make(chan struct{})
-	go func() { defer close(served); _ = s.Serve(l) }()
-	return &peer{address: l.Addr().String(), close: func() { _ = s.Close(); <-served }}, nil
+	go func() { defer close(served); _ = s.Serve(&httpOnly{Listener: l}) }()
+	return &peer{address: l.Addr().String(), responds: true, close: func() { _ = s.Close(); <-served }}, nil
 }
 
 // silent takes connections and never says anything.

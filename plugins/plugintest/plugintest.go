@@ -26,6 +26,9 @@ func (r *Report) Tell(t *testing.T) {
 			if x.warning != "" {
 				t.Log("warning: " + x.warning)
 			}
+			if x.output != "" {
+				t.Log("stderr:\n" + x.output)
+			}
 			switch x.Status {
 			case Failed:
 				t.Errorf("expected: %s\ngot: %s\nfix: %s", x.Promise, x.Problem, x.Do)

@@ -31,6 +31,7 @@ type Result struct {
 	Took    time.Duration // 0 when skipped
 
 	warning string // about a check that passed
+	output  string // the last lines of a plugin that does not start
 }
 
 // A Report holds the results for one target.
@@ -86,6 +87,9 @@ func (r *Report) Lines() (lines []string) {
 			lines = append(lines,
 				fmt.Sprintf("FAIL  %-16s %6.1fs  %s", x.Check, x.Took.Seconds(), x.Promise),
 				"        got: "+x.Problem, "        fix: "+x.Do)
+			for text := range strings.Lines(x.output) {
+				lines = append(lines, "     stderr: "+strings.TrimSuffix(text, "\n"))
+			}
 		}
 	}
 	who := r.Plugin
@@ -107,11 +111,12 @@ func (r *Report) MarshalJSON() ([]byte, error) {
 		Problem string  `json:"problem,omitempty"`
 		Do      string  `json:"do,omitempty"`
 		Warning string  `json:"warning,omitempty"`
+		Output  string  `json:"output,omitempty"`
 		Seconds float64 `json:"seconds"`
 	}
 	results := make([]result, len(r.Results))
 	for i, x := range r.Results {
-		results[i] = result{x.Check, x.Promise, x.Status, x.Problem, x.Do, x.warning, x.Took.Seconds()}
+		results[i] = result{x.Check, x.Promise, x.Status, x.Problem, x.Do, x.warning, x.output, x.Took.Seconds()}
 	}
 	return json.Marshal(struct {
 		Target  string   `json:"target"`
@@ -135,6 +140,8 @@ func (r *Report) JUnit() ([]byte, error) {
 		Time    string   `xml:"time,attr"`
 		Failure *message `xml:"failure,omitempty"`
 		Skipped *message `xml:"skipped,omitempty"`
+		Warning string   `xml:"system-out,omitempty"`
+		Output  string   `xml:"system-err,omitempty"`
 	}
 	suite := struct {
 		XMLName  xml.Name   `xml:"testsuite"`
@@ -150,7 +157,7 @@ func (r *Report) JUnit() ([]byte, error) {
 		suite.Name = r.Target
 	}
 	for _, x := range r.Results {
-		c := testcase{Class: suite.Name, Name: x.Check, Time: seconds(x.Took)}
+		c := testcase{Class: suite.Name, Name: x.Check, Time: seconds(x.Took), Warning: x.warning, Output: x.output}
 		switch x.Status {
 		case Failed:
 			c.Failure = &message{printable(x.Problem), printable("expected: " + x.Promise + "\nfix: " + x.Do)}

@@ -22,9 +22,12 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/internal/lastoutput"
+	"github.com/dodona-project/dodona/plugins/internal/mtls"
 	"github.com/dodona-project/dodona/plugins/runner"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
+	"github.com/dodona-project/dodona/sdk/plugin/line"
 	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
@@ -52,14 +55,36 @@ type session struct {
 	mu      sync.Mutex
 	stderr  []string
 	stdout  []string // what is not the handshake
-	strays  []int    // left when the process ended by itself
+	last    lastoutput.Tracker
+	redact  func(string) string
+	strays  []int // left when the process ended by itself
 	known   map[string]bool
 	closing bool
 }
 
+// maxTail is how many lines of stderr are shown for a plugin that does not start.
+const maxTail = 40
+
+// A startError is the error of open.
+type startError struct {
+	error
+	output []string // the last lines of stderr, masked and printable
+}
+
+func (e *startError) Unwrap() error { return e.error }
+
+// startOutput returns the output of a plugin that failed to start, or nil for another error.
+func startOutput(err error) []string {
+	var failed *startError
+	if errors.As(err, &failed) {
+		return failed.output
+	}
+	return nil
+}
+
 // open starts the plugin. The error says which step of the start failed.
 func open(ctx context.Context, t Target) (*session, error) {
-	s := &session{target: t, known: make(map[string]bool)}
+	s := &session{target: t, known: make(map[string]bool), redact: t.redactor()}
 	var err error
 	if t.local != nil {
 		err = s.serveLocal()
@@ -74,7 +99,7 @@ func open(ctx context.Context, t Target) (*session, error) {
 		if words := s.lastWords(); words != "" {
 			err = fmt.Errorf("%w; last output: %s", err, words)
 		}
-		return nil, err
+		return nil, &startError{err, s.tail()}
 	}
 	return s, nil
 }
@@ -151,6 +176,10 @@ func (s *session) spawn(ctx context.Context) error {
 	if err := os.Mkdir(private, 0o700); err != nil {
 		return err
 	}
+	identity, err := mtls.NewClient()
+	if err != nil {
+		return err
+	}
 	s.client = goplugin.NewClient(&goplugin.ClientConfig{
 		HandshakeConfig:  goplugin.HandshakeConfig{MagicCookieKey: wire.CookieKey, MagicCookieValue: wire.CookieValue},
 		VersionedPlugins: map[int]goplugin.PluginSet{wire.ProtocolVersion: {wire.PluginSet: runner.Connection{}}},
@@ -158,10 +187,10 @@ func (s *session) spawn(ctx context.Context) error {
 			p := runner.New(runner.Config{
 				Name: filepath.Base(s.target.path), Path: s.target.path, Args: s.target.args,
 				Env: runner.Environment(private, "info", s.target.env), Dir: private, SocketDir: socketDir,
-				Stderr: func(line []byte) { s.note(&s.stderr, line) },
+				Stderr: s.noteStderr,
 				Stdout: func(line []byte) { s.note(&s.stdout, line) },
 				Gone:   func(pgid int) { s.gone(pgid, socketDir) },
-			}, cmd.Env)
+			}, append(cmd.Env, identity.Env))
 			s.mu.Lock()
 			s.process = p
 			s.mu.Unlock()
@@ -170,7 +199,7 @@ func (s *session) spawn(ctx context.Context) error {
 		StartTimeout:     handshakeWait,
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
 		Logger:           hclog.NewNullLogger(),
-		AutoMTLS:         true,
+		TLSConfig:        identity.Config,
 		SkipHostEnv:      true,
 		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: dir},
 		GRPCDialOptions:  dialOptions(),
@@ -221,6 +250,13 @@ func (s *session) note(to *[]string, line []byte) {
 	}
 }
 
+func (s *session) noteStderr(line []byte) {
+	s.note(&s.stderr, line)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last.Add(s.redact(string(line)))
+}
+
 func (s *session) gone(pgid int, socketDir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,21 +272,26 @@ func (s *session) output() (stderr, stdout []string) {
 	return slices.Clone(s.stderr), slices.Clone(s.stdout)
 }
 
-// lastWords is the last line of stderr, or the first one of a panic, cut to what fits
-// into an error.
+// lastWords quotes the plugin's error or its last line. It is empty if stderr was.
 func (s *session) lastWords() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	cause := s.last.Cause()
+	if cause.Error == "" {
+		return ""
+	}
+	return fmt.Sprintf("%q%s", cause.Error, cause.Context)
+}
+
+// tail returns the last lines of stderr for display.
+func (s *session) tail() (lines []string) {
 	stderr, _ := s.output()
-	for _, l := range stderr {
-		if strings.HasPrefix(l, "panic: ") || strings.HasPrefix(l, "fatal error: ") {
-			return fmt.Sprintf("%.300q", l)
+	for _, text := range stderr[max(0, len(stderr)-maxTail):] {
+		if strings.TrimSpace(text) != "" {
+			lines = append(lines, line.Of(s.redact(text), 300))
 		}
 	}
-	for _, l := range slices.Backward(stderr) {
-		if l != "" {
-			return fmt.Sprintf("%.300q", l)
-		}
-	}
-	return ""
+	return lines
 }
 
 // alive says how the process ended, nil when it has not.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -78,7 +79,8 @@ type run struct {
 	target Target
 	open   []func() // closed at the end, last first
 
-	warning string // reported if the check passes
+	warning string   // reported if the check passes
+	output  []string // of a plugin that does not start
 }
 
 // start starts the plugin for this check alone.
@@ -138,6 +140,7 @@ func Test(ctx context.Context, t Target) (*Report, error) {
 	first := perform(ctx, t, checks[0])
 	report.Results = append(report.Results, first)
 	kind := report.describe(ctx, t)
+	t.waits = kind == plugins.KindProbe && waitsForTimeout(ctx, t)
 	rest := make([]Result, len(checks)-1)
 	// Most of them wait most of the time; four at once leave a small machine to the
 	// plugin. Those that measure come last, each alone.
@@ -179,7 +182,7 @@ func perform(ctx context.Context, t Target, c check) Result {
 	r := &run{target: t}
 	err := c.run(ctx, r)
 	r.close()
-	result := Result{Check: c.name, Promise: c.promise, Status: Passed, Took: time.Since(began)}
+	result := Result{Check: c.name, Promise: c.promise, Status: Passed, Took: time.Since(began), output: strings.Join(r.output, "\n")}
 	var bad *problem
 	var no skip
 	switch {

@@ -2,6 +2,7 @@ package plugintest
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -23,6 +24,7 @@ type Target struct {
 	noData string // JSON; empty = config
 	env    map[string]string
 	quick  bool
+	waits  bool // see waitsForTimeout
 }
 
 // Command returns a target that runs a program. Hosts pass no arguments to installed plugins.
@@ -76,6 +78,13 @@ func Env(name, value string) Option {
 // Quick reduces the concurrency check to 200 calls and the leak check to 1,000, which finds
 // only large leaks.
 func Quick() Option { return func(t *Target) { t.quick = true } }
+
+// redactor masks the values of the target's variables, as a host does.
+func (t Target) redactor() func(string) string {
+	env := maps.Clone(t.env)
+	delete(env, plugins.CommandDirEnv) // not a secret
+	return plugins.PluginConfig{Env: env}.Redactor()
+}
 
 // check reads the options and finds the file.
 func (t Target) check() (Target, error) {

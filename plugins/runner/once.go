@@ -19,12 +19,13 @@ type Outcome struct {
 // Output runs a program until it ends or ctx does, and returns what it wrote to
 // stdout. What is over most bytes ends the program. Its process group is killed
 // in any case, and descendants that left it as far as Process finds them.
-// config.Stdout and config.Stderr are not used.
+// config.Stdout is not used. config.Stderr may be nil, and is not called after Output returns.
 //
 // The error is a *StartError, that of ctx, or that of too long an output, and
 // comes with what was read until then.
 func Output(ctx context.Context, config Config, most int) (Outcome, error) {
-	var last lastLine
+	last := &lastLine{forward: config.Stderr}
+	defer last.detach()
 	config.Stderr = last.set
 	var extra []string
 	if config.SocketDir != "" {
@@ -89,16 +90,26 @@ func (c *capture) bytes() []byte {
 
 // lastLine remembers the last line that says something.
 type lastLine struct {
-	mu   sync.Mutex
-	text string
+	mu      sync.Mutex
+	text    string
+	forward func(line []byte)
 }
 
 func (l *lastLine) set(line []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if text := strings.TrimSpace(string(line[:min(len(line), 256)])); text != "" {
-		l.mu.Lock()
-		defer l.mu.Unlock()
 		l.text = text
 	}
+	if l.forward != nil {
+		l.forward(line)
+	}
+}
+
+func (l *lastLine) detach() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.forward = nil
 }
 
 func (l *lastLine) get() string {
