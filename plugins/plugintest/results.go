@@ -51,28 +51,29 @@ func waitsForTimeout(ctx context.Context, t Target) bool {
 
 // check makes one valid call to a probe.
 func (c *caller) check(ctx context.Context) error {
-	timeout := callWait
-	if c.waits {
-		timeout = briefTimeout
-	}
-	o, err := probe.New(c).Check(ctx, c.id.Name, c.config, c.endpoint(timeout))
-	var answer *plugins.AnswerError
-	late := errors.As(err, &answer) && (answer.Reason == "latency" || answer.Reason == "late_success")
-	if c.waits && late {
-		return nil // a busy machine can exceed briefTimeout; no-late-success checks the timing
-	}
+	o, err := probe.New(c).Check(ctx, c.id.Name, c.config, c.endpoint(callWait))
 	c.results.add(o.Result != controlplanev1.HealthObservation_RESULT_INCONCLUSIVE, c.reason(o.Detail, err))
 	return err
 }
 
-// CallWithin is how the probe's facade calls. With briefTimeout, only a call that hangs fails.
+// CallWithin is how the probe's facade calls.
 func (c *caller) CallWithin(ctx context.Context, within time.Duration, id plugins.ID, in plugins.Instance, method string, do func(context.Context, grpc.ClientConnInterface) error) (plugins.Identity, error) {
-	if c.waits {
-		within = max(within, callWait)
-	}
 	return c.session.CallWithin(ctx, within, id, in, method, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		if c.waits {
+			conn = briefConn{conn}
+		}
 		return ownTimeout(ctx, do(ctx, conn))
 	})
+}
+
+// A briefConn sends checks with briefTimeout. The facade validates the response against the long
+// timeout, so a busy machine cannot fail a call, and one that hangs still does.
+type briefConn struct{ grpc.ClientConnInterface }
+
+func (c briefConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	check := proto.CloneOf(req.(*pluginv1.CheckRequest))
+	check.Timeout = durationpb.New(briefTimeout)
+	return c.ClientConnInterface.Invoke(ctx, method, check, reply, opts...)
 }
 
 // ownTimeout turns a DEADLINE_EXCEEDED that a probe returned well before the call's deadline into

@@ -35,6 +35,7 @@ func init() {
 		log.Fatal(err)
 	}
 	_, _ = io.Copy(os.Stdout, response.Body)
+	_ = response.Body.Close()
 	os.Exit(0)
 }
 
