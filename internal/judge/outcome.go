@@ -34,7 +34,7 @@ type Outcome struct {
 	Sample   *donav1.CallSample
 
 	WorkedBefore bool // the page did, on an earlier version
-	Uncompared   bool // only one of the versions runs in the region that served it, so it proves nothing
+	Uncompared   bool // the other version has no matching call in the region that served it, so it proves nothing
 }
 
 // Served reports whether the outcome shows that its page works.

@@ -142,13 +142,16 @@ func (r *Record) onlyFailed(l *log, latest *statev1.LatestFailure) *donav1.Faile
 	case own.served() > 0, !usual.didBetter(s), h.counts().Worked > 0:
 		return nil
 	}
+	whileCold := func(e entry) bool {
+		return e.is(inconclusive) && int64(e.second) < r.stored.FirstUnix+int64(coldTime.Seconds())
+	}
 	f := newFinding(l, latest)
 	route := &donav1.FailedRoute{
 		Route: f.Name, Symptom: f.Symptom.String(), Code: f.Code, Redirect: f.redirect, Failures: uint32(own.count(s)),
 		StableSuccesses: uint32(usual.served()), StableFailures: uint32(usual.count(s)),
 		Interleaved: h.experiment().alternations > 0, StableFailing: h.oldFailsToo() != 0,
 		FirstUnixMs: 1000 * int64(h.entries[first].second), LastUnixMs: f.Latest.UnixMilli(),
-		ColdFailures: uint32(h.where(func(e entry) bool { return e.is(inconclusive) }).counts().Failed),
+		ColdFailures: uint32(h.where(whileCold).counts().Failed),
 	}
 	h.countClients(route)
 	return route

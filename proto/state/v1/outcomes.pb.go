@@ -83,7 +83,7 @@ func (x Concern_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Concern_Kind.Descriptor instead.
 func (Concern_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7, 0}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{9, 0}
 }
 
 // outcomes/<service>: the sampled calls by route and client; see internal/judge.
@@ -320,6 +320,137 @@ func (x *ReleaseOutcomes) GetPromotedRoutes() *PromotedRoutes {
 	return nil
 }
 
+// served/<service>: the regions that have served each kind of caller, since the service's endpoints last
+// changed. Only a service to which boundaries apply has it. Soft.
+type ServedCalls struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Placement     uint32                 `protobuf:"fixed32,1,opt,name=placement,proto3" json:"placement,omitempty"` // a hash of the endpoints' numbers by variant and region
+	Callers       []*CallerRegions       `protobuf:"bytes,2,rep,name=callers,proto3" json:"callers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServedCalls) Reset() {
+	*x = ServedCalls{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServedCalls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServedCalls) ProtoMessage() {}
+
+func (x *ServedCalls) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServedCalls.ProtoReflect.Descriptor instead.
+func (*ServedCalls) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ServedCalls) GetPlacement() uint32 {
+	if x != nil {
+		return x.Placement
+	}
+	return 0
+}
+
+func (x *ServedCalls) GetCallers() []*CallerRegions {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+// The calls of one kind of caller to one variant.
+type CallerRegions struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	CallerRegion   string                 `protobuf:"bytes,1,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
+	CallerBoundary string                 `protobuf:"bytes,2,opt,name=caller_boundary,json=callerBoundary,proto3" json:"caller_boundary,omitempty"`
+	PrefersLocal   bool                   `protobuf:"varint,3,opt,name=prefers_local,json=prefersLocal,proto3" json:"prefers_local,omitempty"`
+	Variant        string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`
+	Calls          map[string]float64     `protobuf:"bytes,5,rep,name=calls,proto3" json:"calls,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // by the region that served them; older calls count less
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CallerRegions) Reset() {
+	*x = CallerRegions{}
+	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerRegions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerRegions) ProtoMessage() {}
+
+func (x *CallerRegions) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerRegions.ProtoReflect.Descriptor instead.
+func (*CallerRegions) Descriptor() ([]byte, []int) {
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CallerRegions) GetCallerRegion() string {
+	if x != nil {
+		return x.CallerRegion
+	}
+	return ""
+}
+
+func (x *CallerRegions) GetCallerBoundary() string {
+	if x != nil {
+		return x.CallerBoundary
+	}
+	return ""
+}
+
+func (x *CallerRegions) GetPrefersLocal() bool {
+	if x != nil {
+		return x.PrefersLocal
+	}
+	return false
+}
+
+func (x *CallerRegions) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *CallerRegions) GetCalls() map[string]float64 {
+	if x != nil {
+		return x.Calls
+	}
+	return nil
+}
+
 // The sampled calls since a promotion.
 type PromotedRoutes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -331,7 +462,7 @@ type PromotedRoutes struct {
 
 func (x *PromotedRoutes) Reset() {
 	*x = PromotedRoutes{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	mi := &file_state_v1_outcomes_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -343,7 +474,7 @@ func (x *PromotedRoutes) String() string {
 func (*PromotedRoutes) ProtoMessage() {}
 
 func (x *PromotedRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[2]
+	mi := &file_state_v1_outcomes_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -356,7 +487,7 @@ func (x *PromotedRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotedRoutes.ProtoReflect.Descriptor instead.
 func (*PromotedRoutes) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PromotedRoutes) GetReplaced() string {
@@ -387,7 +518,7 @@ type PromotedRoute struct {
 
 func (x *PromotedRoute) Reset() {
 	*x = PromotedRoute{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	mi := &file_state_v1_outcomes_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +530,7 @@ func (x *PromotedRoute) String() string {
 func (*PromotedRoute) ProtoMessage() {}
 
 func (x *PromotedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[3]
+	mi := &file_state_v1_outcomes_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +543,7 @@ func (x *PromotedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotedRoute.ProtoReflect.Descriptor instead.
 func (*PromotedRoute) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PromotedRoute) GetHash() uint32 {
@@ -481,7 +612,7 @@ type OutcomeLog struct {
 
 func (x *OutcomeLog) Reset() {
 	*x = OutcomeLog{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[4]
+	mi := &file_state_v1_outcomes_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -493,7 +624,7 @@ func (x *OutcomeLog) String() string {
 func (*OutcomeLog) ProtoMessage() {}
 
 func (x *OutcomeLog) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[4]
+	mi := &file_state_v1_outcomes_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -506,7 +637,7 @@ func (x *OutcomeLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeLog.ProtoReflect.Descriptor instead.
 func (*OutcomeLog) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *OutcomeLog) GetRoute() uint32 {
@@ -620,7 +751,7 @@ type LatestFailure struct {
 
 func (x *LatestFailure) Reset() {
 	*x = LatestFailure{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[5]
+	mi := &file_state_v1_outcomes_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -632,7 +763,7 @@ func (x *LatestFailure) String() string {
 func (*LatestFailure) ProtoMessage() {}
 
 func (x *LatestFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[5]
+	mi := &file_state_v1_outcomes_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -645,7 +776,7 @@ func (x *LatestFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LatestFailure.ProtoReflect.Descriptor instead.
 func (*LatestFailure) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LatestFailure) GetSymptom() string {
@@ -700,7 +831,7 @@ type Suspicions struct {
 
 func (x *Suspicions) Reset() {
 	*x = Suspicions{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[6]
+	mi := &file_state_v1_outcomes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +843,7 @@ func (x *Suspicions) String() string {
 func (*Suspicions) ProtoMessage() {}
 
 func (x *Suspicions) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[6]
+	mi := &file_state_v1_outcomes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +856,7 @@ func (x *Suspicions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicions.ProtoReflect.Descriptor instead.
 func (*Suspicions) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Suspicions) GetWatch() *v1.RouteWatch {
@@ -814,7 +945,7 @@ type Concern struct {
 
 func (x *Concern) Reset() {
 	*x = Concern{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[7]
+	mi := &file_state_v1_outcomes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +957,7 @@ func (x *Concern) String() string {
 func (*Concern) ProtoMessage() {}
 
 func (x *Concern) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[7]
+	mi := &file_state_v1_outcomes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +970,7 @@ func (x *Concern) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Concern.ProtoReflect.Descriptor instead.
 func (*Concern) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Concern) GetKind() Concern_Kind {
@@ -1054,7 +1185,7 @@ type BakeRollback struct {
 
 func (x *BakeRollback) Reset() {
 	*x = BakeRollback{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[8]
+	mi := &file_state_v1_outcomes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1197,7 @@ func (x *BakeRollback) String() string {
 func (*BakeRollback) ProtoMessage() {}
 
 func (x *BakeRollback) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[8]
+	mi := &file_state_v1_outcomes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1210,7 @@ func (x *BakeRollback) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeRollback.ProtoReflect.Descriptor instead.
 func (*BakeRollback) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BakeRollback) GetRolloutId() string {
@@ -1141,7 +1272,7 @@ type ServiceErrors struct {
 
 func (x *ServiceErrors) Reset() {
 	*x = ServiceErrors{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[9]
+	mi := &file_state_v1_outcomes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1284,7 @@ func (x *ServiceErrors) String() string {
 func (*ServiceErrors) ProtoMessage() {}
 
 func (x *ServiceErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[9]
+	mi := &file_state_v1_outcomes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1297,7 @@ func (x *ServiceErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceErrors.ProtoReflect.Descriptor instead.
 func (*ServiceErrors) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ServiceErrors) GetVariants() []*VariantErrors {
@@ -1189,7 +1320,7 @@ type VariantErrors struct {
 
 func (x *VariantErrors) Reset() {
 	*x = VariantErrors{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[10]
+	mi := &file_state_v1_outcomes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1332,7 @@ func (x *VariantErrors) String() string {
 func (*VariantErrors) ProtoMessage() {}
 
 func (x *VariantErrors) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[10]
+	mi := &file_state_v1_outcomes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1345,7 @@ func (x *VariantErrors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantErrors.ProtoReflect.Descriptor instead.
 func (*VariantErrors) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VariantErrors) GetVariant() string {
@@ -1256,7 +1387,7 @@ type StoredError struct {
 
 func (x *StoredError) Reset() {
 	*x = StoredError{}
-	mi := &file_state_v1_outcomes_proto_msgTypes[11]
+	mi := &file_state_v1_outcomes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1399,7 @@ func (x *StoredError) String() string {
 func (*StoredError) ProtoMessage() {}
 
 func (x *StoredError) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_outcomes_proto_msgTypes[11]
+	mi := &file_state_v1_outcomes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1412,7 @@ func (x *StoredError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredError.ProtoReflect.Descriptor instead.
 func (*StoredError) Descriptor() ([]byte, []int) {
-	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_outcomes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StoredError) GetError() *v1.UncaughtError {
@@ -1334,7 +1465,20 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\brestored\x18\x0f \x01(\bR\brestored\x12\x16\n" +
 	"\x06before\x18\x10 \x01(\fR\x06before\x12$\n" +
 	"\x0efailing_on_old\x18\x11 \x03(\aR\ffailingOnOld\x12A\n" +
-	"\x0fpromoted_routes\x18\x12 \x01(\v2\x18.state.v1.PromotedRoutesR\x0epromotedRoutes\"]\n" +
+	"\x0fpromoted_routes\x18\x12 \x01(\v2\x18.state.v1.PromotedRoutesR\x0epromotedRoutes\"^\n" +
+	"\vServedCalls\x12\x1c\n" +
+	"\tplacement\x18\x01 \x01(\aR\tplacement\x121\n" +
+	"\acallers\x18\x02 \x03(\v2\x17.state.v1.CallerRegionsR\acallers\"\x90\x02\n" +
+	"\rCallerRegions\x12#\n" +
+	"\rcaller_region\x18\x01 \x01(\tR\fcallerRegion\x12'\n" +
+	"\x0fcaller_boundary\x18\x02 \x01(\tR\x0ecallerBoundary\x12#\n" +
+	"\rprefers_local\x18\x03 \x01(\bR\fprefersLocal\x12\x18\n" +
+	"\avariant\x18\x04 \x01(\tR\avariant\x128\n" +
+	"\x05calls\x18\x05 \x03(\v2\".state.v1.CallerRegions.CallsEntryR\x05calls\x1a8\n" +
+	"\n" +
+	"CallsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"]\n" +
 	"\x0ePromotedRoutes\x12\x1a\n" +
 	"\breplaced\x18\x01 \x01(\tR\breplaced\x12/\n" +
 	"\x06routes\x18\x02 \x03(\v2\x17.state.v1.PromotedRouteR\x06routes\"\x97\x01\n" +
@@ -1469,54 +1613,59 @@ func file_state_v1_outcomes_proto_rawDescGZIP() []byte {
 }
 
 var file_state_v1_outcomes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_state_v1_outcomes_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_state_v1_outcomes_proto_goTypes = []any{
 	(Concern_Kind)(0),              // 0: state.v1.Concern.Kind
 	(*Outcomes)(nil),               // 1: state.v1.Outcomes
 	(*ReleaseOutcomes)(nil),        // 2: state.v1.ReleaseOutcomes
-	(*PromotedRoutes)(nil),         // 3: state.v1.PromotedRoutes
-	(*PromotedRoute)(nil),          // 4: state.v1.PromotedRoute
-	(*OutcomeLog)(nil),             // 5: state.v1.OutcomeLog
-	(*LatestFailure)(nil),          // 6: state.v1.LatestFailure
-	(*Suspicions)(nil),             // 7: state.v1.Suspicions
-	(*Concern)(nil),                // 8: state.v1.Concern
-	(*BakeRollback)(nil),           // 9: state.v1.BakeRollback
-	(*ServiceErrors)(nil),          // 10: state.v1.ServiceErrors
-	(*VariantErrors)(nil),          // 11: state.v1.VariantErrors
-	(*StoredError)(nil),            // 12: state.v1.StoredError
-	nil,                            // 13: state.v1.VariantErrors.InheritedEntry
-	nil,                            // 14: state.v1.StoredError.ByProcessEntry
-	(*v1.StartRolloutRequest)(nil), // 15: dona.v1.StartRolloutRequest
-	(*RouteRedirect)(nil),          // 16: state.v1.RouteRedirect
-	(*v1.ShapeChange)(nil),         // 17: dona.v1.ShapeChange
-	(v1.RedirectKind)(0),           // 18: dona.v1.RedirectKind
-	(*v1.RouteWatch)(nil),          // 19: dona.v1.RouteWatch
-	(*v1.UncaughtError)(nil),       // 20: dona.v1.UncaughtError
+	(*ServedCalls)(nil),            // 3: state.v1.ServedCalls
+	(*CallerRegions)(nil),          // 4: state.v1.CallerRegions
+	(*PromotedRoutes)(nil),         // 5: state.v1.PromotedRoutes
+	(*PromotedRoute)(nil),          // 6: state.v1.PromotedRoute
+	(*OutcomeLog)(nil),             // 7: state.v1.OutcomeLog
+	(*LatestFailure)(nil),          // 8: state.v1.LatestFailure
+	(*Suspicions)(nil),             // 9: state.v1.Suspicions
+	(*Concern)(nil),                // 10: state.v1.Concern
+	(*BakeRollback)(nil),           // 11: state.v1.BakeRollback
+	(*ServiceErrors)(nil),          // 12: state.v1.ServiceErrors
+	(*VariantErrors)(nil),          // 13: state.v1.VariantErrors
+	(*StoredError)(nil),            // 14: state.v1.StoredError
+	nil,                            // 15: state.v1.CallerRegions.CallsEntry
+	nil,                            // 16: state.v1.VariantErrors.InheritedEntry
+	nil,                            // 17: state.v1.StoredError.ByProcessEntry
+	(*v1.StartRolloutRequest)(nil), // 18: dona.v1.StartRolloutRequest
+	(*RouteRedirect)(nil),          // 19: state.v1.RouteRedirect
+	(*v1.ShapeChange)(nil),         // 20: dona.v1.ShapeChange
+	(v1.RedirectKind)(0),           // 21: dona.v1.RedirectKind
+	(*v1.RouteWatch)(nil),          // 22: dona.v1.RouteWatch
+	(*v1.UncaughtError)(nil),       // 23: dona.v1.UncaughtError
 }
 var file_state_v1_outcomes_proto_depIdxs = []int32{
 	2,  // 0: state.v1.Outcomes.releases:type_name -> state.v1.ReleaseOutcomes
-	15, // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
-	5,  // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
-	16, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
-	3,  // 4: state.v1.ReleaseOutcomes.promoted_routes:type_name -> state.v1.PromotedRoutes
-	4,  // 5: state.v1.PromotedRoutes.routes:type_name -> state.v1.PromotedRoute
-	6,  // 6: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
-	17, // 7: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
-	18, // 8: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
-	19, // 9: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
-	8,  // 10: state.v1.Suspicions.concerns:type_name -> state.v1.Concern
-	0,  // 11: state.v1.Concern.kind:type_name -> state.v1.Concern.Kind
-	15, // 12: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
-	11, // 13: state.v1.ServiceErrors.variants:type_name -> state.v1.VariantErrors
-	12, // 14: state.v1.VariantErrors.errors:type_name -> state.v1.StoredError
-	13, // 15: state.v1.VariantErrors.inherited:type_name -> state.v1.VariantErrors.InheritedEntry
-	20, // 16: state.v1.StoredError.error:type_name -> dona.v1.UncaughtError
-	14, // 17: state.v1.StoredError.by_process:type_name -> state.v1.StoredError.ByProcessEntry
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	18, // 1: state.v1.ReleaseOutcomes.settings:type_name -> dona.v1.StartRolloutRequest
+	7,  // 2: state.v1.ReleaseOutcomes.logs:type_name -> state.v1.OutcomeLog
+	19, // 3: state.v1.ReleaseOutcomes.redirects:type_name -> state.v1.RouteRedirect
+	5,  // 4: state.v1.ReleaseOutcomes.promoted_routes:type_name -> state.v1.PromotedRoutes
+	4,  // 5: state.v1.ServedCalls.callers:type_name -> state.v1.CallerRegions
+	15, // 6: state.v1.CallerRegions.calls:type_name -> state.v1.CallerRegions.CallsEntry
+	6,  // 7: state.v1.PromotedRoutes.routes:type_name -> state.v1.PromotedRoute
+	8,  // 8: state.v1.OutcomeLog.latest:type_name -> state.v1.LatestFailure
+	20, // 9: state.v1.OutcomeLog.shapes:type_name -> dona.v1.ShapeChange
+	21, // 10: state.v1.LatestFailure.redirect:type_name -> dona.v1.RedirectKind
+	22, // 11: state.v1.Suspicions.watch:type_name -> dona.v1.RouteWatch
+	10, // 12: state.v1.Suspicions.concerns:type_name -> state.v1.Concern
+	0,  // 13: state.v1.Concern.kind:type_name -> state.v1.Concern.Kind
+	18, // 14: state.v1.BakeRollback.spec:type_name -> dona.v1.StartRolloutRequest
+	13, // 15: state.v1.ServiceErrors.variants:type_name -> state.v1.VariantErrors
+	14, // 16: state.v1.VariantErrors.errors:type_name -> state.v1.StoredError
+	16, // 17: state.v1.VariantErrors.inherited:type_name -> state.v1.VariantErrors.InheritedEntry
+	23, // 18: state.v1.StoredError.error:type_name -> dona.v1.UncaughtError
+	17, // 19: state.v1.StoredError.by_process:type_name -> state.v1.StoredError.ByProcessEntry
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_outcomes_proto_init() }
@@ -1525,14 +1674,14 @@ func file_state_v1_outcomes_proto_init() {
 		return
 	}
 	file_state_v1_comparison_proto_init()
-	file_state_v1_outcomes_proto_msgTypes[7].OneofWrappers = []any{}
+	file_state_v1_outcomes_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_outcomes_proto_rawDesc), len(file_state_v1_outcomes_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

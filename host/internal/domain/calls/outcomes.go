@@ -2,6 +2,7 @@ package calls
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -167,7 +168,7 @@ func (b *Batch) addToRelease(stored *statev1.ReleaseOutcomes, sampled []*donav1.
 	placed := b.placement.pair(stored.Variant, stored.Earlier...)
 	for _, call := range sampled {
 		o := b.outcomeOf(call, statuses)
-		o.Uncompared = bounded && placed.overlap(call) == 0
+		o.Uncompared = bounded && rand.Float64() >= placed.overlap(call)
 		o.Old = call.GetVariant() != stored.Variant
 		isControl := slices.Contains(stored.Earlier, call.GetVariant()) && !o.Uncompared
 		if o.Old && !isControl {

@@ -22,6 +22,8 @@ type Placement struct {
 	Cells     []*statev1.Cell   // of the regions that residency allows
 	Endpoints map[string]string // the region of each ID that is known
 	Callers   map[*donav1.CallOutcome]Caller
+
+	served *statev1.ServedCalls // nil unless hasChoice
 }
 
 // A Caller is the sender of a call.
@@ -51,8 +53,12 @@ func (p *Placement) spread(caller Caller, variants ...string) map[string]float64
 		return map[string]float64{caller.Region: 1}
 	}
 	for region := range shares {
-		shares[region] /= total
+		shares[region] *= predictedCalls / total
+		for _, variant := range variants {
+			shares[region] += p.servedIn(caller, variant)[region]
+		}
 	}
+	scaleDown(shares, 1)
 	return shares
 }
 

@@ -49,6 +49,34 @@ func TestOverlap(t *testing.T) {
 	}
 }
 
+// Sticky sessions have kept all calls to v2 in one of its two regions.
+func TestOverlapFollowsTheServedCalls(t *testing.T) {
+	p := &Placement{Endpoints: map[string]string{"west": "west", "us": "us"}, served: &statev1.ServedCalls{}}
+	for _, region := range []string{"west", "us"} {
+		p.Cells = append(p.Cells, &statev1.Cell{Variant: "v1", Region: region, Live: 1}, &statev1.Cell{Variant: "v2", Region: region, Live: 1})
+		p.addServed(Caller{}, "v1", region, 900)
+	}
+	expect := func(variant, region string, want float64) {
+		t.Helper()
+		got := p.pair("v2", "v1").overlap(&donav1.CallOutcome{Variant: variant, EndpointId: region})
+		if math.Abs(got-want) > 0.05 {
+			t.Errorf("%v of the calls to %s in %s are compared, want %v", got, variant, region, want)
+		}
+	}
+	expect("v2", "west", 1)
+	p.addServed(Caller{}, "v2", "west", 1000)
+	expect("v2", "west", 0.5)
+	expect("v1", "west", 1)
+	expect("v1", "us", 0)
+
+	for range 5000 { // those sessions have ended
+		p.addServed(Caller{}, "v2", "west", 1)
+		p.addServed(Caller{}, "v2", "us", 1)
+	}
+	expect("v2", "west", 1)
+	expect("v1", "us", 1)
+}
+
 func TestThinnedScalesAggregatedCalls(t *testing.T) {
 	call := &donav1.CallOutcome{Count: 4000, Success: true, LatenciesUs: []uint64{1000, 90_000}, LatencyCounts: []uint32{3000, 1000}}
 	var h statev1.Histogram

@@ -69,6 +69,9 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	if b.Locate != nil && (r.Running || sampled) {
 		b.placement, err = b.Locate()
 	}
+	if err == nil {
+		err = b.countServed(tx)
+	}
 	if err == nil && r.Running {
 		counts, err = LoadCounts(tx, b.Service, r.Record)
 	}
@@ -120,5 +123,5 @@ func countOf(call *donav1.CallOutcome) uint64 { return uint64(max(call.GetCount(
 // Keys lists the records of a service that have no index, for its deletion.
 func Keys(service string) []string {
 	trial := "trial/" + service // of hosts up to 0.6.0
-	return []string{countsKey(service), OpenKey(service), trial, BakeKey(service), outcomesKey(service)}
+	return []string{countsKey(service), OpenKey(service), trial, BakeKey(service), outcomesKey(service), servedKey(service)}
 }

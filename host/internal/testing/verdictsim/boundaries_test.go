@@ -2,6 +2,8 @@ package verdictsim
 
 import (
 	"cmp"
+	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -99,6 +101,10 @@ func relativeErrors(r *donav1.StartRolloutRequest) {
 }
 func relativeLatency(r *donav1.StartRolloutRequest) { r.MaxLatencyRatio, r.LatencyPercentile = 2, 90 }
 
+// inCurrentStep counts the calls around a change of step for the new step. Otherwise compare_stable
+// compares those few separately, and a chance failure among them holds the step in any region.
+func inCurrentStep(call *donav1.CallOutcome) { call.ConfigVersion = math.MaxInt64 }
+
 // waitsForBoundary reports whether the rollout has passed every step that it can without one.
 func (s *simulation) waitsForBoundary() bool {
 	reason := s.detail().Status.Reason
@@ -118,7 +124,7 @@ func TestUnequalPlacementCausesNoRollback(t *testing.T) {
 		"compare/other pages":     {regions: "eu callers lack a page"},
 		"compare/without cookies": {scenario{notSticky: true}, "eu fails 20%"},
 		"compare/outside callers": {scenario{layout: canaryInEU("ch", "us", "us")}, "eu fails 20%"},
-		"compare_stable":          {scenario{gate: "threshold", settings: relativeErrors}, "eu fails 20%"},
+		"compare_stable":          {scenario{gate: "threshold", settings: relativeErrors, reports: inCurrentStep}, "eu fails 20%"},
 		"ratio/slow":              {scenario{settings: relativeLatency, layout: canaryInEU("eu", "ch", "ch", "ch", "ch", "ch")}, "eu is slow"},
 		"ratio/slow later":        {scenario{settings: relativeLatency}, "only eu is fast"},
 		"ratio/distance":          {scenario{settings: relativeLatency}, "distance"},
@@ -149,6 +155,19 @@ func TestUnequalPlacementCausesNoRollback(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Both versions run in both regions, but only a tenth of stable's endpoints are in the one that fails.
+func TestUnequalCapacityProvesNothing(t *testing.T) {
+	c := scenario{release: release{respond: unequalRegions["eu fails 20%"]}, before: time.Minute, rate: 15}
+	c.layout = &layout{stable: []string{"eu"}, canary: []string{"eu", "us"}, callers: []string{"us"}}
+	c.history = func(s *simulation) {
+		for i := range 9 {
+			s.register(&donav1.EndpointHeartbeat{EndpointId: fmt.Sprint("us-", i), Address: fmt.Sprint(stable, ":", 30+i), Variant: stable, Region: "us"})
+		}
+		s.sendTraffic(time.Minute, always)
+	}
+	c.run(t, func(_ *testing.T, s *simulation) { s.expect(40*time.Minute, promoted, "") })
 }
 
 func TestRehearsalComparesWithinARegion(t *testing.T) {
