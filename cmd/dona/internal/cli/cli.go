@@ -81,7 +81,7 @@ func run(ctx context.Context, a *cliapp.App, args []string) int {
 
 // rootCommand builds the command tree.
 func rootCommand(a *cliapp.App, completing bool) *cobra.Command {
-	root := cliapp.Group("dona", "Release each new version to a share of your traffic first, and roll it back if it is worse",
+	root := cliapp.Group("dona", "Dodona is a control plane that decides where each request goes, for services and for proxy pools",
 		attestcmd.Command(a), comparecmd.Command(a), plugincmd.Command(a), poolcmd.Command(a), proxycmd.Command(a), registercmd.Command(a),
 		registercmd.RunCommand(a), regioncmd.Command(a), setupcmd.Command(a), storecmd.Command(a), svidcmd.Command(a), uicmd.Command(a), xdscmd.Command(a), completionCommand(a), versionCommand(a))
 	root.AddCommand(slices.Concat(

@@ -12,7 +12,10 @@ import (
 // helpWidth is the column at which flag descriptions wrap.
 const helpWidth = 100
 
-const rootExample = `  # Start a host (the control plane), a proxy and the first version.
+const rootExample = `  # See releases, regions, flags, plugins and a proxy pool at work, in about a minute.
+  dona tour
+
+  # Release a site. Start a host (the control plane), a proxy and the first version.
   dona-host --dev &
   dona proxy --listen 127.0.0.1:8080 --service web --sticky --no-via &
   dona run web --variant v1 --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &

@@ -3,6 +3,7 @@
 package boundaries
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/dodona-project/dodona/cmd/internal/systest/shell"
@@ -11,5 +12,10 @@ import (
 func TestGuide(t *testing.T) {
 	const page = "docs/guides/residency.md"
 	s := shell.New(t, "python3", "curl", "script", "stty")
-	s.RunOnTerminal(page, s.Page(page))
+	const nextStep = "\n## Catch an instance in the wrong region\n"
+	start, rest, found := strings.Cut(s.Page(page), nextStep)
+	if !found {
+		t.Fatalf("%s has no heading %q", page, nextStep)
+	}
+	s.RunOnTerminal(page+" and README.md", start+s.Section("README.md", "Services and residency")+rest)
 }

@@ -127,7 +127,7 @@ func TestWatchReportsAServingVariantWithoutEndpoints(t *testing.T) {
 }
 
 // TestFirstReleaseGuides follows the first two pages with the default steps. The README shows the
-// same verdict, and drops its plugin into the same host.
+// same verdict, and adds its flag and its plugin to the same host.
 func TestFirstReleaseGuides(t *testing.T) {
 	s := newSandbox(t, "python3", "curl", "make", "script", "stty")
 	if s.command("/usr/bin/python3 -c 'import grpc, google.protobuf, cryptography'").Run() != nil {
@@ -138,7 +138,7 @@ func TestFirstReleaseGuides(t *testing.T) {
 	if !found {
 		t.Fatalf("release.md has no heading %q", goodVersion)
 	}
-	readme := s.section("README.md", "A verdict") + s.section("README.md", "Drop in a plugin")
+	readme := s.section("README.md", "Releases") + s.section("README.md", "Flags") + s.section("README.md", "Plugins")
 	s.RunOnTerminal("release.md, README.md and how-it-decides.md", start+readme+rest+s.page("docs/guides/how-it-decides.md"))
 }
 

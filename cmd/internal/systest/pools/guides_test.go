@@ -33,6 +33,19 @@ func TestPoolGuides(t *testing.T) {
 	}
 }
 
+func TestReadmePool(t *testing.T) {
+	s := newSandbox(t, "tinyproxy", "curl", "script", "stty")
+	site := systest.Serve(s, func(http.ResponseWriter, *http.Request) {})
+	loopback := strings.NewReplacer(
+		"https://example.com", "http://"+site,
+		"serve proxies.txt", "serve proxies.txt --allow-private --listen 127.0.0.1:3128",
+		"pool.log; do", "pool.log && grep -q '2 available' pool.log; do", // the second check may end after the requests
+	)
+	s.Write("proxies.txt", s.vendorProxy()+s.vendorProxy())
+	const stop = "\n```sh\nkill $(jobs -pr); wait\n```\n"
+	s.RunOnTerminal("README.md", loopback.Replace(s.Section("README.md", "Proxy pools"))+stop)
+}
+
 // vendorProxy starts a proxy and returns its line for a list. Its environment is empty,
 // so that ExpectNoProcesses does not attribute it to the walkthrough.
 func (s *sandbox) vendorProxy() string {

@@ -104,6 +104,20 @@ func (s *Sandbox) Page(name string) string {
 	return string(text)
 }
 
+// Section returns the text under a second-level heading, or the whole page if heading is empty.
+func (s *Sandbox) Section(page, heading string) string {
+	text := s.Page(page)
+	if heading == "" {
+		return text
+	}
+	_, text, found := strings.Cut(text, "\n## "+heading+"\n")
+	if !found {
+		s.Fatalf("%s has no section %q", page, heading)
+	}
+	text, _, _ = strings.Cut(text, "\n## ")
+	return text
+}
+
 // CodeBlock returns the first block of a page that is in the given language.
 func (s *Sandbox) CodeBlock(page, language string) string {
 	_, rest, _ := strings.Cut(s.Page(page), "```"+language+"\n")

@@ -38,7 +38,7 @@ var varying = []struct {
 	pattern     *regexp.Regexp
 	replacement string
 }{
-	{regexp.MustCompile(`\br[0-9a-z]{24}\b|\b[0-9a-f]{12}\b`), "ID"},
+	{regexp.MustCompile(`\br[0-9a-z]{24}\b|\b[0-9a-f]{12}\b|\bpx-[0-9a-z]{24}\b`), "ID"},
 	{regexp.MustCompile(`(\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d(:[\d.]+)?Z?`), "TIME"},
 	{regexp.MustCompile(`\b(\d+ min )?[\d.]+ (s|min)\b|\b(\d+m)?\d+s\b`), "DURATION"},
 	{regexp.MustCompile(`\b(requests|visitors) \d+ \d+`), "$1 N N"},
