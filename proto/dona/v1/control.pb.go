@@ -832,6 +832,100 @@ func (ControlRolloutRequest_Action) EnumDescriptor() ([]byte, []int) {
 	return file_dona_v1_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
+type Alert_Kind int32
+
+const (
+	Alert_KIND_UNSPECIFIED         Alert_Kind = 0
+	Alert_KIND_OTHER               Alert_Kind = 1
+	Alert_KIND_ROUTE_FAILING       Alert_Kind = 2
+	Alert_KIND_RESPONSE_CHANGED    Alert_Kind = 3
+	Alert_KIND_UNCAUGHT_ERROR      Alert_Kind = 4
+	Alert_KIND_CHECK_BREACHED      Alert_Kind = 5 // after the promotion
+	Alert_KIND_CHECK_WITHOUT_DATA  Alert_Kind = 6 // likewise
+	Alert_KIND_TEST_RUNNING        Alert_Kind = 7 // retries on a suspected route go to the earlier variant
+	Alert_KIND_REHEARSAL_EMPTY     Alert_Kind = 8 // it compared no page
+	Alert_KIND_LOGIN_NOT_REHEARSED Alert_Kind = 9
+	Alert_KIND_ACCEPT_LIST         Alert_Kind = 10 // it has obsolete entries, or an older host ignores it
+	Alert_KIND_NOT_STICKY          Alert_Kind = 11 // browsers load pages through a proxy without --sticky
+	Alert_KIND_DEFERRED            Alert_Kind = 12 // a rollback or an abort waits until stable can serve
+	Alert_KIND_DEADLINE_EXCEEDED   Alert_Kind = 13 // the progress deadline
+	Alert_KIND_SUCCESSOR_FAILING   Alert_Kind = 14 // a promoted variant fails requests, on no particular route
+	Alert_KIND_ROLLBACK_UNDONE     Alert_Kind = 15 // a variant that was rolled back serves again
+	Alert_KIND_RELEASE             Alert_Kind = 16 // in HostStatus: all alarms of a service's release, which its summary describes
+	Alert_KIND_CRASHING            Alert_Kind = 17 // an endpoint of a promoted variant has crashed repeatedly
+)
+
+// Enum value maps for Alert_Kind.
+var (
+	Alert_Kind_name = map[int32]string{
+		0:  "KIND_UNSPECIFIED",
+		1:  "KIND_OTHER",
+		2:  "KIND_ROUTE_FAILING",
+		3:  "KIND_RESPONSE_CHANGED",
+		4:  "KIND_UNCAUGHT_ERROR",
+		5:  "KIND_CHECK_BREACHED",
+		6:  "KIND_CHECK_WITHOUT_DATA",
+		7:  "KIND_TEST_RUNNING",
+		8:  "KIND_REHEARSAL_EMPTY",
+		9:  "KIND_LOGIN_NOT_REHEARSED",
+		10: "KIND_ACCEPT_LIST",
+		11: "KIND_NOT_STICKY",
+		12: "KIND_DEFERRED",
+		13: "KIND_DEADLINE_EXCEEDED",
+		14: "KIND_SUCCESSOR_FAILING",
+		15: "KIND_ROLLBACK_UNDONE",
+		16: "KIND_RELEASE",
+		17: "KIND_CRASHING",
+	}
+	Alert_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED":         0,
+		"KIND_OTHER":               1,
+		"KIND_ROUTE_FAILING":       2,
+		"KIND_RESPONSE_CHANGED":    3,
+		"KIND_UNCAUGHT_ERROR":      4,
+		"KIND_CHECK_BREACHED":      5,
+		"KIND_CHECK_WITHOUT_DATA":  6,
+		"KIND_TEST_RUNNING":        7,
+		"KIND_REHEARSAL_EMPTY":     8,
+		"KIND_LOGIN_NOT_REHEARSED": 9,
+		"KIND_ACCEPT_LIST":         10,
+		"KIND_NOT_STICKY":          11,
+		"KIND_DEFERRED":            12,
+		"KIND_DEADLINE_EXCEEDED":   13,
+		"KIND_SUCCESSOR_FAILING":   14,
+		"KIND_ROLLBACK_UNDONE":     15,
+		"KIND_RELEASE":             16,
+		"KIND_CRASHING":            17,
+	}
+)
+
+func (x Alert_Kind) Enum() *Alert_Kind {
+	p := new(Alert_Kind)
+	*p = x
+	return p
+}
+
+func (x Alert_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Alert_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+}
+
+func (Alert_Kind) Type() protoreflect.EnumType {
+	return &file_dona_v1_control_proto_enumTypes[13]
+}
+
+func (x Alert_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Alert_Kind.Descriptor instead.
+func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+}
+
 // Treat an unknown value like CAUSE_OTHER. A deferred rollback or abort keeps its cause.
 type RolloutStatus_Cause int32
 
@@ -890,11 +984,11 @@ func (x RolloutStatus_Cause) String() string {
 }
 
 func (RolloutStatus_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[13].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
 }
 
 func (RolloutStatus_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[13]
+	return &file_dona_v1_control_proto_enumTypes[14]
 }
 
 func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
@@ -903,7 +997,7 @@ func (x RolloutStatus_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_Cause.Descriptor instead.
 func (RolloutStatus_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type RolloutStatus_State int32
@@ -957,11 +1051,11 @@ func (x RolloutStatus_State) String() string {
 }
 
 func (RolloutStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[14].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
 }
 
 func (RolloutStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[14]
+	return &file_dona_v1_control_proto_enumTypes[15]
 }
 
 func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
@@ -970,7 +1064,7 @@ func (x RolloutStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RolloutStatus_State.Descriptor instead.
 func (RolloutStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 1}
 }
 
 type ReleaseSummary_Level int32
@@ -1012,11 +1106,11 @@ func (x ReleaseSummary_Level) String() string {
 }
 
 func (ReleaseSummary_Level) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[15].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
 }
 
 func (ReleaseSummary_Level) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[15]
+	return &file_dona_v1_control_proto_enumTypes[16]
 }
 
 func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
@@ -1025,7 +1119,7 @@ func (x ReleaseSummary_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Level.Descriptor instead.
 func (ReleaseSummary_Level) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 // The comments name the ControlRolloutRequest that has the same effect as the command.
@@ -1080,11 +1174,11 @@ func (x ReleaseSummary_Action_Kind) String() string {
 }
 
 func (ReleaseSummary_Action_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[16].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
 }
 
 func (ReleaseSummary_Action_Kind) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[16]
+	return &file_dona_v1_control_proto_enumTypes[17]
 }
 
 func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
@@ -1093,7 +1187,7 @@ func (x ReleaseSummary_Action_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseSummary_Action_Kind.Descriptor instead.
 func (ReleaseSummary_Action_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 1, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1, 0}
 }
 
 type AfterPromotionStatus_State int32
@@ -1144,11 +1238,11 @@ func (x AfterPromotionStatus_State) String() string {
 }
 
 func (AfterPromotionStatus_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[17].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
 }
 
 func (AfterPromotionStatus_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[17]
+	return &file_dona_v1_control_proto_enumTypes[18]
 }
 
 func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
@@ -1157,7 +1251,7 @@ func (x AfterPromotionStatus_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterPromotionStatus_State.Descriptor instead.
 func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // Treat an unknown value like CAUSE_OTHER.
@@ -1215,11 +1309,11 @@ func (x AnalysisResult_Cause) String() string {
 }
 
 func (AnalysisResult_Cause) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[18].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
 }
 
 func (AnalysisResult_Cause) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[18]
+	return &file_dona_v1_control_proto_enumTypes[19]
 }
 
 func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
@@ -1228,7 +1322,7 @@ func (x AnalysisResult_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AnalysisResult_Cause.Descriptor instead.
 func (AnalysisResult_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 type StartDeploymentRequest_Strategy int32
@@ -1267,11 +1361,11 @@ func (x StartDeploymentRequest_Strategy) String() string {
 }
 
 func (StartDeploymentRequest_Strategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[19].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
 }
 
 func (StartDeploymentRequest_Strategy) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[19]
+	return &file_dona_v1_control_proto_enumTypes[20]
 }
 
 func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
@@ -1280,7 +1374,7 @@ func (x StartDeploymentRequest_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StartDeploymentRequest_Strategy.Descriptor instead.
 func (StartDeploymentRequest_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
 }
 
 type Deployment_State int32
@@ -1325,11 +1419,11 @@ func (x Deployment_State) String() string {
 }
 
 func (Deployment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[20].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
 }
 
 func (Deployment_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[20]
+	return &file_dona_v1_control_proto_enumTypes[21]
 }
 
 func (x Deployment_State) Number() protoreflect.EnumNumber {
@@ -1338,7 +1432,7 @@ func (x Deployment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Deployment_State.Descriptor instead.
 func (Deployment_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61, 0}
 }
 
 type EndpointHealth_State int32
@@ -1377,11 +1471,11 @@ func (x EndpointHealth_State) String() string {
 }
 
 func (EndpointHealth_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[21].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
 }
 
 func (EndpointHealth_State) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[21]
+	return &file_dona_v1_control_proto_enumTypes[22]
 }
 
 func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
@@ -1390,7 +1484,7 @@ func (x EndpointHealth_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EndpointHealth_State.Descriptor instead.
 func (EndpointHealth_State) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72, 0}
 }
 
 type ShapeObservation_Result int32
@@ -1429,11 +1523,11 @@ func (x ShapeObservation_Result) String() string {
 }
 
 func (ShapeObservation_Result) Descriptor() protoreflect.EnumDescriptor {
-	return file_dona_v1_control_proto_enumTypes[22].Descriptor()
+	return file_dona_v1_control_proto_enumTypes[23].Descriptor()
 }
 
 func (ShapeObservation_Result) Type() protoreflect.EnumType {
-	return &file_dona_v1_control_proto_enumTypes[22]
+	return &file_dona_v1_control_proto_enumTypes[23]
 }
 
 func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
@@ -1442,7 +1536,7 @@ func (x ShapeObservation_Result) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ShapeObservation_Result.Descriptor instead.
 func (ShapeObservation_Result) EnumDescriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100, 0}
 }
 
 type Empty struct {
@@ -6162,6 +6256,116 @@ func (x *ControlRolloutRequest) GetWithdrawal() bool {
 	return false
 }
 
+// A warning or an alarm, with its facts as fields. Programs should read these, because the text
+// can include a user's own words. Hosts up to 0.8.0 send only the texts.
+type Alert struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          Alert_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=dona.v1.Alert_Kind" json:"kind,omitempty"` // treat an unknown value like KIND_OTHER
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                          // human-readable
+	Service       string                 `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`                    // in HostStatus; empty if it is not about one service
+	Variant       string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`                    // empty if it is not about one variant
+	Route         string                 `protobuf:"bytes,5,opt,name=route,proto3" json:"route,omitempty"`                        // KIND_ROUTE_FAILING and KIND_RESPONSE_CHANGED; empty = the whole service
+	Check         string                 `protobuf:"bytes,6,opt,name=check,proto3" json:"check,omitempty"`                        // KIND_CHECK_BREACHED and KIND_CHECK_WITHOUT_DATA
+	Difference    string                 `protobuf:"bytes,7,opt,name=difference,proto3" json:"difference,omitempty"`              // the name under which it can be accepted, if that is advisable
+	GoBack        string                 `protobuf:"bytes,8,opt,name=go_back,json=goBack,proto3" json:"go_back,omitempty"`        // the variant to return to, if that is advisable
+	Source        string                 `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`                      // in HostStatus: the component that raised it, as in the metric dona_alarms
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Alert) Reset() {
+	*x = Alert{}
+	mi := &file_dona_v1_control_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Alert) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Alert) ProtoMessage() {}
+
+func (x *Alert) ProtoReflect() protoreflect.Message {
+	mi := &file_dona_v1_control_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Alert.ProtoReflect.Descriptor instead.
+func (*Alert) Descriptor() ([]byte, []int) {
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *Alert) GetKind() Alert_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Alert_KIND_UNSPECIFIED
+}
+
+func (x *Alert) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Alert) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Alert) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *Alert) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *Alert) GetCheck() string {
+	if x != nil {
+		return x.Check
+	}
+	return ""
+}
+
+func (x *Alert) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
+}
+
+func (x *Alert) GetGoBack() string {
+	if x != nil {
+		return x.GoBack
+	}
+	return ""
+}
+
+func (x *Alert) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
 type RolloutStatus struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Service            string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -6209,7 +6413,7 @@ type RolloutStatus struct {
 
 func (x *RolloutStatus) Reset() {
 	*x = RolloutStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6221,7 +6425,7 @@ func (x *RolloutStatus) String() string {
 func (*RolloutStatus) ProtoMessage() {}
 
 func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[49]
+	mi := &file_dona_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6234,7 +6438,7 @@ func (x *RolloutStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatus.ProtoReflect.Descriptor instead.
 func (*RolloutStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RolloutStatus) GetService() string {
@@ -6540,7 +6744,7 @@ type ReleaseSummary struct {
 
 func (x *ReleaseSummary) Reset() {
 	*x = ReleaseSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +6756,7 @@ func (x *ReleaseSummary) String() string {
 func (*ReleaseSummary) ProtoMessage() {}
 
 func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[50]
+	mi := &file_dona_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +6769,7 @@ func (x *ReleaseSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReleaseSummary) GetLevel() ReleaseSummary_Level {
@@ -6666,7 +6870,7 @@ type BakeStatus struct {
 
 func (x *BakeStatus) Reset() {
 	*x = BakeStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6678,7 +6882,7 @@ func (x *BakeStatus) String() string {
 func (*BakeStatus) ProtoMessage() {}
 
 func (x *BakeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[51]
+	mi := &file_dona_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6691,7 +6895,7 @@ func (x *BakeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeStatus.ProtoReflect.Descriptor instead.
 func (*BakeStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *BakeStatus) GetVariant() string {
@@ -6743,7 +6947,7 @@ type AfterPromotionStatus struct {
 
 func (x *AfterPromotionStatus) Reset() {
 	*x = AfterPromotionStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6755,7 +6959,7 @@ func (x *AfterPromotionStatus) String() string {
 func (*AfterPromotionStatus) ProtoMessage() {}
 
 func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[52]
+	mi := &file_dona_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6768,7 +6972,7 @@ func (x *AfterPromotionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AfterPromotionStatus.ProtoReflect.Descriptor instead.
 func (*AfterPromotionStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AfterPromotionStatus) GetVariant() string {
@@ -6821,7 +7025,7 @@ type AnalysisResult struct {
 
 func (x *AnalysisResult) Reset() {
 	*x = AnalysisResult{}
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6833,7 +7037,7 @@ func (x *AnalysisResult) String() string {
 func (*AnalysisResult) ProtoMessage() {}
 
 func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[53]
+	mi := &file_dona_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6846,7 +7050,7 @@ func (x *AnalysisResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnalysisResult.ProtoReflect.Descriptor instead.
 func (*AnalysisResult) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AnalysisResult) GetName() string {
@@ -6964,7 +7168,7 @@ type VariantStats struct {
 
 func (x *VariantStats) Reset() {
 	*x = VariantStats{}
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6976,7 +7180,7 @@ func (x *VariantStats) String() string {
 func (*VariantStats) ProtoMessage() {}
 
 func (x *VariantStats) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[54]
+	mi := &file_dona_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6989,7 +7193,7 @@ func (x *VariantStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantStats.ProtoReflect.Descriptor instead.
 func (*VariantStats) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *VariantStats) GetVariant() string {
@@ -7068,7 +7272,7 @@ type RegisterArtifactRequest struct {
 
 func (x *RegisterArtifactRequest) Reset() {
 	*x = RegisterArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7080,7 +7284,7 @@ func (x *RegisterArtifactRequest) String() string {
 func (*RegisterArtifactRequest) ProtoMessage() {}
 
 func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[55]
+	mi := &file_dona_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7093,7 +7297,7 @@ func (x *RegisterArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterArtifactRequest.ProtoReflect.Descriptor instead.
 func (*RegisterArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RegisterArtifactRequest) GetService() string {
@@ -7146,7 +7350,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7362,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[56]
+	mi := &file_dona_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7375,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Artifact) GetService() string {
@@ -7235,7 +7439,7 @@ type CreateReleaseRequest struct {
 
 func (x *CreateReleaseRequest) Reset() {
 	*x = CreateReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7247,7 +7451,7 @@ func (x *CreateReleaseRequest) String() string {
 func (*CreateReleaseRequest) ProtoMessage() {}
 
 func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[57]
+	mi := &file_dona_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7260,7 +7464,7 @@ func (x *CreateReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CreateReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CreateReleaseRequest) GetService() string {
@@ -7306,7 +7510,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7318,7 +7522,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[58]
+	mi := &file_dona_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7331,7 +7535,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Release) GetService() string {
@@ -7403,7 +7607,7 @@ type StartDeploymentRequest struct {
 
 func (x *StartDeploymentRequest) Reset() {
 	*x = StartDeploymentRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7415,7 +7619,7 @@ func (x *StartDeploymentRequest) String() string {
 func (*StartDeploymentRequest) ProtoMessage() {}
 
 func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[59]
+	mi := &file_dona_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7428,7 +7632,7 @@ func (x *StartDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*StartDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StartDeploymentRequest) GetReleaseId() string {
@@ -7504,7 +7708,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7516,7 +7720,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[60]
+	mi := &file_dona_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7529,7 +7733,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Deployment) GetId() string {
@@ -7608,7 +7812,7 @@ type SetIngressRequest struct {
 
 func (x *SetIngressRequest) Reset() {
 	*x = SetIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7620,7 +7824,7 @@ func (x *SetIngressRequest) String() string {
 func (*SetIngressRequest) ProtoMessage() {}
 
 func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[61]
+	mi := &file_dona_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7633,7 +7837,7 @@ func (x *SetIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetIngressRequest.ProtoReflect.Descriptor instead.
 func (*SetIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetIngressRequest) GetService() string {
@@ -7683,7 +7887,7 @@ type SetSharedServiceRequest struct {
 
 func (x *SetSharedServiceRequest) Reset() {
 	*x = SetSharedServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7695,7 +7899,7 @@ func (x *SetSharedServiceRequest) String() string {
 func (*SetSharedServiceRequest) ProtoMessage() {}
 
 func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[62]
+	mi := &file_dona_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7708,7 +7912,7 @@ func (x *SetSharedServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSharedServiceRequest.ProtoReflect.Descriptor instead.
 func (*SetSharedServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetSharedServiceRequest) GetService() string {
@@ -7762,7 +7966,7 @@ type SetServicePolicyRequest struct {
 
 func (x *SetServicePolicyRequest) Reset() {
 	*x = SetServicePolicyRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7774,7 +7978,7 @@ func (x *SetServicePolicyRequest) String() string {
 func (*SetServicePolicyRequest) ProtoMessage() {}
 
 func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[63]
+	mi := &file_dona_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7787,7 +7991,7 @@ func (x *SetServicePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetServicePolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetServicePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetServicePolicyRequest) GetService() string {
@@ -7897,7 +8101,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7909,7 +8113,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[64]
+	mi := &file_dona_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7922,7 +8126,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GetStatusRequest) GetService() string {
@@ -7959,7 +8163,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8175,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[65]
+	mi := &file_dona_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8188,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *StatusReply) GetConfig() *ConfigSnapshot {
@@ -8130,7 +8334,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8346,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[66]
+	mi := &file_dona_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8359,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServiceHealth) GetSummary() string {
@@ -8229,7 +8433,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8241,7 +8445,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[67]
+	mi := &file_dona_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8254,7 +8458,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Outage) GetSinceUnix() int64 {
@@ -8314,7 +8518,7 @@ type CallerStatus struct {
 
 func (x *CallerStatus) Reset() {
 	*x = CallerStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8530,7 @@ func (x *CallerStatus) String() string {
 func (*CallerStatus) ProtoMessage() {}
 
 func (x *CallerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[68]
+	mi := &file_dona_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8543,7 @@ func (x *CallerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerStatus.ProtoReflect.Descriptor instead.
 func (*CallerStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CallerStatus) GetId() string {
@@ -8403,7 +8607,7 @@ type EndpointError struct {
 
 func (x *EndpointError) Reset() {
 	*x = EndpointError{}
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8415,7 +8619,7 @@ func (x *EndpointError) String() string {
 func (*EndpointError) ProtoMessage() {}
 
 func (x *EndpointError) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[69]
+	mi := &file_dona_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8428,7 +8632,7 @@ func (x *EndpointError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointError.ProtoReflect.Descriptor instead.
 func (*EndpointError) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *EndpointError) GetEndpointId() string {
@@ -8471,7 +8675,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8483,7 +8687,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[70]
+	mi := &file_dona_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8496,7 +8700,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CheckStatus) GetEndpoints() []*EndpointHealth {
@@ -8538,7 +8742,7 @@ type EndpointHealth struct {
 
 func (x *EndpointHealth) Reset() {
 	*x = EndpointHealth{}
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8550,7 +8754,7 @@ func (x *EndpointHealth) String() string {
 func (*EndpointHealth) ProtoMessage() {}
 
 func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[71]
+	mi := &file_dona_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8563,7 +8767,7 @@ func (x *EndpointHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointHealth.ProtoReflect.Descriptor instead.
 func (*EndpointHealth) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *EndpointHealth) GetEndpointId() string {
@@ -8655,7 +8859,7 @@ type ServicePolicy struct {
 
 func (x *ServicePolicy) Reset() {
 	*x = ServicePolicy{}
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8667,7 +8871,7 @@ func (x *ServicePolicy) String() string {
 func (*ServicePolicy) ProtoMessage() {}
 
 func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[72]
+	mi := &file_dona_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8680,7 +8884,7 @@ func (x *ServicePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePolicy.ProtoReflect.Descriptor instead.
 func (*ServicePolicy) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ServicePolicy) GetResidency() *ResidencyPolicy {
@@ -8773,7 +8977,7 @@ type ExposureCount struct {
 
 func (x *ExposureCount) Reset() {
 	*x = ExposureCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8785,7 +8989,7 @@ func (x *ExposureCount) String() string {
 func (*ExposureCount) ProtoMessage() {}
 
 func (x *ExposureCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[73]
+	mi := &file_dona_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8798,7 +9002,7 @@ func (x *ExposureCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExposureCount.ProtoReflect.Descriptor instead.
 func (*ExposureCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ExposureCount) GetFlag() string {
@@ -8849,7 +9053,7 @@ type WatcherSummary struct {
 
 func (x *WatcherSummary) Reset() {
 	*x = WatcherSummary{}
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8861,7 +9065,7 @@ func (x *WatcherSummary) String() string {
 func (*WatcherSummary) ProtoMessage() {}
 
 func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[74]
+	mi := &file_dona_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8874,7 +9078,7 @@ func (x *WatcherSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatcherSummary.ProtoReflect.Descriptor instead.
 func (*WatcherSummary) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *WatcherSummary) GetConnected() uint32 {
@@ -8924,7 +9128,7 @@ type Ingress struct {
 
 func (x *Ingress) Reset() {
 	*x = Ingress{}
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8936,7 +9140,7 @@ func (x *Ingress) String() string {
 func (*Ingress) ProtoMessage() {}
 
 func (x *Ingress) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[75]
+	mi := &file_dona_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8949,7 +9153,7 @@ func (x *Ingress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ingress.ProtoReflect.Descriptor instead.
 func (*Ingress) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Ingress) GetService() string {
@@ -8990,7 +9194,7 @@ type WatchIngressRequest struct {
 
 func (x *WatchIngressRequest) Reset() {
 	*x = WatchIngressRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9206,7 @@ func (x *WatchIngressRequest) String() string {
 func (*WatchIngressRequest) ProtoMessage() {}
 
 func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[76]
+	mi := &file_dona_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9219,7 @@ func (x *WatchIngressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchIngressRequest.ProtoReflect.Descriptor instead.
 func (*WatchIngressRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WatchIngressRequest) GetCallerService() string {
@@ -9041,7 +9245,7 @@ type IngressRules struct {
 
 func (x *IngressRules) Reset() {
 	*x = IngressRules{}
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9053,7 +9257,7 @@ func (x *IngressRules) String() string {
 func (*IngressRules) ProtoMessage() {}
 
 func (x *IngressRules) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[77]
+	mi := &file_dona_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9066,7 +9270,7 @@ func (x *IngressRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IngressRules.ProtoReflect.Descriptor instead.
 func (*IngressRules) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *IngressRules) GetRules() []*Ingress {
@@ -9087,7 +9291,7 @@ type SharedService struct {
 
 func (x *SharedService) Reset() {
 	*x = SharedService{}
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9099,7 +9303,7 @@ func (x *SharedService) String() string {
 func (*SharedService) ProtoMessage() {}
 
 func (x *SharedService) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[78]
+	mi := &file_dona_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9112,7 +9316,7 @@ func (x *SharedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SharedService.ProtoReflect.Descriptor instead.
 func (*SharedService) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SharedService) GetService() string {
@@ -9145,7 +9349,7 @@ type ListArtifactsRequest struct {
 
 func (x *ListArtifactsRequest) Reset() {
 	*x = ListArtifactsRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9157,7 +9361,7 @@ func (x *ListArtifactsRequest) String() string {
 func (*ListArtifactsRequest) ProtoMessage() {}
 
 func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[79]
+	mi := &file_dona_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9170,7 +9374,7 @@ func (x *ListArtifactsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsRequest.ProtoReflect.Descriptor instead.
 func (*ListArtifactsRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListArtifactsRequest) GetService() string {
@@ -9189,7 +9393,7 @@ type ListArtifactsReply struct {
 
 func (x *ListArtifactsReply) Reset() {
 	*x = ListArtifactsReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9201,7 +9405,7 @@ func (x *ListArtifactsReply) String() string {
 func (*ListArtifactsReply) ProtoMessage() {}
 
 func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[80]
+	mi := &file_dona_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9214,7 +9418,7 @@ func (x *ListArtifactsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListArtifactsReply.ProtoReflect.Descriptor instead.
 func (*ListArtifactsReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListArtifactsReply) GetArtifacts() []*Artifact {
@@ -9233,7 +9437,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9449,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[81]
+	mi := &file_dona_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9258,7 +9462,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListReleasesRequest) GetService() string {
@@ -9277,7 +9481,7 @@ type ListReleasesReply struct {
 
 func (x *ListReleasesReply) Reset() {
 	*x = ListReleasesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9289,7 +9493,7 @@ func (x *ListReleasesReply) String() string {
 func (*ListReleasesReply) ProtoMessage() {}
 
 func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[82]
+	mi := &file_dona_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9506,7 @@ func (x *ListReleasesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesReply.ProtoReflect.Descriptor instead.
 func (*ListReleasesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListReleasesReply) GetReleases() []*Release {
@@ -9322,7 +9526,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9334,7 +9538,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[83]
+	mi := &file_dona_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9347,7 +9551,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteServiceRequest) GetService() string {
@@ -9374,7 +9578,7 @@ type DeleteReleaseRequest struct {
 
 func (x *DeleteReleaseRequest) Reset() {
 	*x = DeleteReleaseRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9386,7 +9590,7 @@ func (x *DeleteReleaseRequest) String() string {
 func (*DeleteReleaseRequest) ProtoMessage() {}
 
 func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[84]
+	mi := &file_dona_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9399,7 +9603,7 @@ func (x *DeleteReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReleaseRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteReleaseRequest) GetReleaseId() string {
@@ -9426,7 +9630,7 @@ type DeleteArtifactRequest struct {
 
 func (x *DeleteArtifactRequest) Reset() {
 	*x = DeleteArtifactRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9438,7 +9642,7 @@ func (x *DeleteArtifactRequest) String() string {
 func (*DeleteArtifactRequest) ProtoMessage() {}
 
 func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[85]
+	mi := &file_dona_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9451,7 +9655,7 @@ func (x *DeleteArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteArtifactRequest.ProtoReflect.Descriptor instead.
 func (*DeleteArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteArtifactRequest) GetArtifactId() string {
@@ -9476,7 +9680,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9488,7 +9692,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[86]
+	mi := &file_dona_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9501,7 +9705,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 type ListServicesReply struct {
@@ -9513,7 +9717,7 @@ type ListServicesReply struct {
 
 func (x *ListServicesReply) Reset() {
 	*x = ListServicesReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9525,7 +9729,7 @@ func (x *ListServicesReply) String() string {
 func (*ListServicesReply) ProtoMessage() {}
 
 func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[87]
+	mi := &file_dona_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9538,7 +9742,7 @@ func (x *ListServicesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesReply.ProtoReflect.Descriptor instead.
 func (*ListServicesReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListServicesReply) GetServices() []string {
@@ -9563,7 +9767,7 @@ type AttestationRequest struct {
 
 func (x *AttestationRequest) Reset() {
 	*x = AttestationRequest{}
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9575,7 +9779,7 @@ func (x *AttestationRequest) String() string {
 func (*AttestationRequest) ProtoMessage() {}
 
 func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[88]
+	mi := &file_dona_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9588,7 +9792,7 @@ func (x *AttestationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationRequest.ProtoReflect.Descriptor instead.
 func (*AttestationRequest) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *AttestationRequest) GetService() string {
@@ -9653,7 +9857,7 @@ type AttestationReply struct {
 
 func (x *AttestationReply) Reset() {
 	*x = AttestationReply{}
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9665,7 +9869,7 @@ func (x *AttestationReply) String() string {
 func (*AttestationReply) ProtoMessage() {}
 
 func (x *AttestationReply) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[89]
+	mi := &file_dona_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9678,7 +9882,7 @@ func (x *AttestationReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestationReply.ProtoReflect.Descriptor instead.
 func (*AttestationReply) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *AttestationReply) GetReportJson() []byte {
@@ -9752,7 +9956,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9764,7 +9968,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[90]
+	mi := &file_dona_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9777,7 +9981,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Comparison) GetAll() *ComparedTraffic {
@@ -9922,7 +10126,7 @@ type SuspectedRoute struct {
 
 func (x *SuspectedRoute) Reset() {
 	*x = SuspectedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9934,7 +10138,7 @@ func (x *SuspectedRoute) String() string {
 func (*SuspectedRoute) ProtoMessage() {}
 
 func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[91]
+	mi := &file_dona_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9947,7 +10151,7 @@ func (x *SuspectedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectedRoute.ProtoReflect.Descriptor instead.
 func (*SuspectedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SuspectedRoute) GetRoute() string {
@@ -10061,7 +10265,7 @@ type FailedRoute struct {
 
 func (x *FailedRoute) Reset() {
 	*x = FailedRoute{}
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10073,7 +10277,7 @@ func (x *FailedRoute) String() string {
 func (*FailedRoute) ProtoMessage() {}
 
 func (x *FailedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[92]
+	mi := &file_dona_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10086,7 +10290,7 @@ func (x *FailedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedRoute.ProtoReflect.Descriptor instead.
 func (*FailedRoute) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FailedRoute) GetRoute() string {
@@ -10216,7 +10420,7 @@ type ComparedTraffic struct {
 
 func (x *ComparedTraffic) Reset() {
 	*x = ComparedTraffic{}
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10228,7 +10432,7 @@ func (x *ComparedTraffic) String() string {
 func (*ComparedTraffic) ProtoMessage() {}
 
 func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[93]
+	mi := &file_dona_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10241,7 +10445,7 @@ func (x *ComparedTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedTraffic.ProtoReflect.Descriptor instead.
 func (*ComparedTraffic) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ComparedTraffic) GetRoute() string {
@@ -10285,7 +10489,7 @@ type ComparedPeriod struct {
 
 func (x *ComparedPeriod) Reset() {
 	*x = ComparedPeriod{}
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10297,7 +10501,7 @@ func (x *ComparedPeriod) String() string {
 func (*ComparedPeriod) ProtoMessage() {}
 
 func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[94]
+	mi := &file_dona_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10310,7 +10514,7 @@ func (x *ComparedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedPeriod.ProtoReflect.Descriptor instead.
 func (*ComparedPeriod) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ComparedPeriod) GetBasisPoints() uint32 {
@@ -10361,7 +10565,7 @@ type Cohort struct {
 
 func (x *Cohort) Reset() {
 	*x = Cohort{}
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10373,7 +10577,7 @@ func (x *Cohort) String() string {
 func (*Cohort) ProtoMessage() {}
 
 func (x *Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[95]
+	mi := &file_dona_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10386,7 +10590,7 @@ func (x *Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cohort.ProtoReflect.Descriptor instead.
 func (*Cohort) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Cohort) GetRequests() uint64 {
@@ -10463,7 +10667,7 @@ type SymptomCount struct {
 
 func (x *SymptomCount) Reset() {
 	*x = SymptomCount{}
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10475,7 +10679,7 @@ func (x *SymptomCount) String() string {
 func (*SymptomCount) ProtoMessage() {}
 
 func (x *SymptomCount) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[96]
+	mi := &file_dona_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10488,7 +10692,7 @@ func (x *SymptomCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomCount.ProtoReflect.Descriptor instead.
 func (*SymptomCount) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SymptomCount) GetSymptom() string {
@@ -10604,7 +10808,7 @@ type CallSample struct {
 
 func (x *CallSample) Reset() {
 	*x = CallSample{}
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10616,7 +10820,7 @@ func (x *CallSample) String() string {
 func (*CallSample) ProtoMessage() {}
 
 func (x *CallSample) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[97]
+	mi := &file_dona_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10629,7 +10833,7 @@ func (x *CallSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallSample.ProtoReflect.Descriptor instead.
 func (*CallSample) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CallSample) GetBasisPoints() uint32 {
@@ -10863,7 +11067,7 @@ type ShapeChange struct {
 
 func (x *ShapeChange) Reset() {
 	*x = ShapeChange{}
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10875,7 +11079,7 @@ func (x *ShapeChange) String() string {
 func (*ShapeChange) ProtoMessage() {}
 
 func (x *ShapeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[98]
+	mi := &file_dona_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10888,7 +11092,7 @@ func (x *ShapeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeChange.ProtoReflect.Descriptor instead.
 func (*ShapeChange) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ShapeChange) GetField() string {
@@ -10926,7 +11130,7 @@ type ShapeObservation struct {
 
 func (x *ShapeObservation) Reset() {
 	*x = ShapeObservation{}
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10938,7 +11142,7 @@ func (x *ShapeObservation) String() string {
 func (*ShapeObservation) ProtoMessage() {}
 
 func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[99]
+	mi := &file_dona_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10951,7 +11155,7 @@ func (x *ShapeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShapeObservation.ProtoReflect.Descriptor instead.
 func (*ShapeObservation) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ShapeObservation) GetId() uint32 {
@@ -11000,7 +11204,7 @@ type ReleaseSummary_Evidence struct {
 
 func (x *ReleaseSummary_Evidence) Reset() {
 	*x = ReleaseSummary_Evidence{}
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11012,7 +11216,7 @@ func (x *ReleaseSummary_Evidence) String() string {
 func (*ReleaseSummary_Evidence) ProtoMessage() {}
 
 func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[102]
+	mi := &file_dona_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11025,7 +11229,7 @@ func (x *ReleaseSummary_Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Evidence.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Evidence) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 func (x *ReleaseSummary_Evidence) GetLabel() string {
@@ -11062,7 +11266,7 @@ type ReleaseSummary_Action struct {
 
 func (x *ReleaseSummary_Action) Reset() {
 	*x = ReleaseSummary_Action{}
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11074,7 +11278,7 @@ func (x *ReleaseSummary_Action) String() string {
 func (*ReleaseSummary_Action) ProtoMessage() {}
 
 func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
-	mi := &file_dona_v1_control_proto_msgTypes[103]
+	mi := &file_dona_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11087,7 +11291,7 @@ func (x *ReleaseSummary_Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseSummary_Action.ProtoReflect.Descriptor instead.
 func (*ReleaseSummary_Action) Descriptor() ([]byte, []int) {
-	return file_dona_v1_control_proto_rawDescGZIP(), []int{50, 1}
+	return file_dona_v1_control_proto_rawDescGZIP(), []int{51, 1}
 }
 
 func (x *ReleaseSummary_Action) GetKind() ReleaseSummary_Action_Kind {
@@ -11129,7 +11333,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x13dona/v1/alert.proto\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\x83\a\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -11687,7 +11891,40 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x0eACTION_APPROVE\x10\b\x12\x1c\n" +
 	"\x18ACTION_ACCEPT_DIFFERENCE\x10\t\x12\x16\n" +
 	"\x12ACTION_ROLLBACK_TO\x10\n" +
-	"\"\xb4\x0f\n" +
+	"\"\xaa\x05\n" +
+	"\x05Alert\x12'\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x13.dona.v1.Alert.KindR\x04kind\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x18\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice\x12\x18\n" +
+	"\avariant\x18\x04 \x01(\tR\avariant\x12\x14\n" +
+	"\x05route\x18\x05 \x01(\tR\x05route\x12\x14\n" +
+	"\x05check\x18\x06 \x01(\tR\x05check\x12\x1e\n" +
+	"\n" +
+	"difference\x18\a \x01(\tR\n" +
+	"difference\x12\x17\n" +
+	"\ago_back\x18\b \x01(\tR\x06goBack\x12\x16\n" +
+	"\x06source\x18\t \x01(\tR\x06source\"\xb2\x03\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"KIND_OTHER\x10\x01\x12\x16\n" +
+	"\x12KIND_ROUTE_FAILING\x10\x02\x12\x19\n" +
+	"\x15KIND_RESPONSE_CHANGED\x10\x03\x12\x17\n" +
+	"\x13KIND_UNCAUGHT_ERROR\x10\x04\x12\x17\n" +
+	"\x13KIND_CHECK_BREACHED\x10\x05\x12\x1b\n" +
+	"\x17KIND_CHECK_WITHOUT_DATA\x10\x06\x12\x15\n" +
+	"\x11KIND_TEST_RUNNING\x10\a\x12\x18\n" +
+	"\x14KIND_REHEARSAL_EMPTY\x10\b\x12\x1c\n" +
+	"\x18KIND_LOGIN_NOT_REHEARSED\x10\t\x12\x14\n" +
+	"\x10KIND_ACCEPT_LIST\x10\n" +
+	"\x12\x13\n" +
+	"\x0fKIND_NOT_STICKY\x10\v\x12\x11\n" +
+	"\rKIND_DEFERRED\x10\f\x12\x1a\n" +
+	"\x16KIND_DEADLINE_EXCEEDED\x10\r\x12\x1a\n" +
+	"\x16KIND_SUCCESSOR_FAILING\x10\x0e\x12\x18\n" +
+	"\x14KIND_ROLLBACK_UNDONE\x10\x0f\x12\x10\n" +
+	"\fKIND_RELEASE\x10\x10\x12\x11\n" +
+	"\rKIND_CRASHING\x10\x11\"\xb4\x0f\n" +
 	"\rRolloutStatus\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -12340,8 +12577,8 @@ func file_dona_v1_control_proto_rawDescGZIP() []byte {
 	return file_dona_v1_control_proto_rawDescData
 }
 
-var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 23)
-var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
+var file_dona_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 24)
+var file_dona_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_dona_v1_control_proto_goTypes = []any{
 	(FlagType)(0),                        // 0: dona.v1.FlagType
 	(Reason)(0),                          // 1: dona.v1.Reason
@@ -12356,319 +12593,321 @@ var file_dona_v1_control_proto_goTypes = []any{
 	(AuditEvent_Decision)(0),             // 10: dona.v1.AuditEvent.Decision
 	(AnalysisQuery_When)(0),              // 11: dona.v1.AnalysisQuery.When
 	(ControlRolloutRequest_Action)(0),    // 12: dona.v1.ControlRolloutRequest.Action
-	(RolloutStatus_Cause)(0),             // 13: dona.v1.RolloutStatus.Cause
-	(RolloutStatus_State)(0),             // 14: dona.v1.RolloutStatus.State
-	(ReleaseSummary_Level)(0),            // 15: dona.v1.ReleaseSummary.Level
-	(ReleaseSummary_Action_Kind)(0),      // 16: dona.v1.ReleaseSummary.Action.Kind
-	(AfterPromotionStatus_State)(0),      // 17: dona.v1.AfterPromotionStatus.State
-	(AnalysisResult_Cause)(0),            // 18: dona.v1.AnalysisResult.Cause
-	(StartDeploymentRequest_Strategy)(0), // 19: dona.v1.StartDeploymentRequest.Strategy
-	(Deployment_State)(0),                // 20: dona.v1.Deployment.State
-	(EndpointHealth_State)(0),            // 21: dona.v1.EndpointHealth.State
-	(ShapeObservation_Result)(0),         // 22: dona.v1.ShapeObservation.Result
-	(*Empty)(nil),                        // 23: dona.v1.Empty
-	(*EndpointHeartbeat)(nil),            // 24: dona.v1.EndpointHeartbeat
-	(*ErrorCounts)(nil),                  // 25: dona.v1.ErrorCounts
-	(*UncaughtError)(nil),                // 26: dona.v1.UncaughtError
-	(*GetDrainStatusRequest)(nil),        // 27: dona.v1.GetDrainStatusRequest
-	(*DrainStatus)(nil),                  // 28: dona.v1.DrainStatus
-	(*RegisterAck)(nil),                  // 29: dona.v1.RegisterAck
-	(*WatchConfigRequest)(nil),           // 30: dona.v1.WatchConfigRequest
-	(*ConfigSnapshot)(nil),               // 31: dona.v1.ConfigSnapshot
-	(*Boundaries)(nil),                   // 32: dona.v1.Boundaries
-	(*PreviewTarget)(nil),                // 33: dona.v1.PreviewTarget
-	(*LastResort)(nil),                   // 34: dona.v1.LastResort
-	(*LastResortEndpoint)(nil),           // 35: dona.v1.LastResortEndpoint
-	(*Endpoint)(nil),                     // 36: dona.v1.Endpoint
-	(*VariantWeight)(nil),                // 37: dona.v1.VariantWeight
-	(*Route)(nil),                        // 38: dona.v1.Route
-	(*SetWeightsRequest)(nil),            // 39: dona.v1.SetWeightsRequest
-	(*VariantShare)(nil),                 // 40: dona.v1.VariantShare
-	(*ResidencyPolicy)(nil),              // 41: dona.v1.ResidencyPolicy
-	(*FlagRule)(nil),                     // 42: dona.v1.FlagRule
-	(*FlagValue)(nil),                    // 43: dona.v1.FlagValue
-	(*Condition)(nil),                    // 44: dona.v1.Condition
-	(*Bucketing)(nil),                    // 45: dona.v1.Bucketing
-	(*SplitShare)(nil),                   // 46: dona.v1.SplitShare
-	(*TargetingRule)(nil),                // 47: dona.v1.TargetingRule
-	(*SetFlagRequest)(nil),               // 48: dona.v1.SetFlagRequest
-	(*FlagInfo)(nil),                     // 49: dona.v1.FlagInfo
-	(*StatsBatch)(nil),                   // 50: dona.v1.StatsBatch
-	(*RouteWatch)(nil),                   // 51: dona.v1.RouteWatch
-	(*RouteTest)(nil),                    // 52: dona.v1.RouteTest
-	(*RehearsalSettings)(nil),            // 53: dona.v1.RehearsalSettings
-	(*BakeSettings)(nil),                 // 54: dona.v1.BakeSettings
-	(*RehearsalReport)(nil),              // 55: dona.v1.RehearsalReport
-	(*Page)(nil),                         // 56: dona.v1.Page
-	(*RouteOpinions)(nil),                // 57: dona.v1.RouteOpinions
-	(*RoutingProblems)(nil),              // 58: dona.v1.RoutingProblems
-	(*CertificateProblem)(nil),           // 59: dona.v1.CertificateProblem
-	(*FlagUse)(nil),                      // 60: dona.v1.FlagUse
-	(*OpenCalls)(nil),                    // 61: dona.v1.OpenCalls
-	(*CallOutcome)(nil),                  // 62: dona.v1.CallOutcome
-	(*Exposure)(nil),                     // 63: dona.v1.Exposure
-	(*AuditEvent)(nil),                   // 64: dona.v1.AuditEvent
-	(*AppliedConfig)(nil),                // 65: dona.v1.AppliedConfig
-	(*ReportAck)(nil),                    // 66: dona.v1.ReportAck
-	(*StartRolloutRequest)(nil),          // 67: dona.v1.StartRolloutRequest
-	(*ExploreLogin)(nil),                 // 68: dona.v1.ExploreLogin
-	(*RolloutStep)(nil),                  // 69: dona.v1.RolloutStep
-	(*AnalysisQuery)(nil),                // 70: dona.v1.AnalysisQuery
-	(*ControlRolloutRequest)(nil),        // 71: dona.v1.ControlRolloutRequest
-	(*RolloutStatus)(nil),                // 72: dona.v1.RolloutStatus
-	(*ReleaseSummary)(nil),               // 73: dona.v1.ReleaseSummary
-	(*BakeStatus)(nil),                   // 74: dona.v1.BakeStatus
-	(*AfterPromotionStatus)(nil),         // 75: dona.v1.AfterPromotionStatus
-	(*AnalysisResult)(nil),               // 76: dona.v1.AnalysisResult
-	(*VariantStats)(nil),                 // 77: dona.v1.VariantStats
-	(*RegisterArtifactRequest)(nil),      // 78: dona.v1.RegisterArtifactRequest
-	(*Artifact)(nil),                     // 79: dona.v1.Artifact
-	(*CreateReleaseRequest)(nil),         // 80: dona.v1.CreateReleaseRequest
-	(*Release)(nil),                      // 81: dona.v1.Release
-	(*StartDeploymentRequest)(nil),       // 82: dona.v1.StartDeploymentRequest
-	(*Deployment)(nil),                   // 83: dona.v1.Deployment
-	(*SetIngressRequest)(nil),            // 84: dona.v1.SetIngressRequest
-	(*SetSharedServiceRequest)(nil),      // 85: dona.v1.SetSharedServiceRequest
-	(*SetServicePolicyRequest)(nil),      // 86: dona.v1.SetServicePolicyRequest
-	(*GetStatusRequest)(nil),             // 87: dona.v1.GetStatusRequest
-	(*StatusReply)(nil),                  // 88: dona.v1.StatusReply
-	(*ServiceHealth)(nil),                // 89: dona.v1.ServiceHealth
-	(*Outage)(nil),                       // 90: dona.v1.Outage
-	(*CallerStatus)(nil),                 // 91: dona.v1.CallerStatus
-	(*EndpointError)(nil),                // 92: dona.v1.EndpointError
-	(*CheckStatus)(nil),                  // 93: dona.v1.CheckStatus
-	(*EndpointHealth)(nil),               // 94: dona.v1.EndpointHealth
-	(*ServicePolicy)(nil),                // 95: dona.v1.ServicePolicy
-	(*ExposureCount)(nil),                // 96: dona.v1.ExposureCount
-	(*WatcherSummary)(nil),               // 97: dona.v1.WatcherSummary
-	(*Ingress)(nil),                      // 98: dona.v1.Ingress
-	(*WatchIngressRequest)(nil),          // 99: dona.v1.WatchIngressRequest
-	(*IngressRules)(nil),                 // 100: dona.v1.IngressRules
-	(*SharedService)(nil),                // 101: dona.v1.SharedService
-	(*ListArtifactsRequest)(nil),         // 102: dona.v1.ListArtifactsRequest
-	(*ListArtifactsReply)(nil),           // 103: dona.v1.ListArtifactsReply
-	(*ListReleasesRequest)(nil),          // 104: dona.v1.ListReleasesRequest
-	(*ListReleasesReply)(nil),            // 105: dona.v1.ListReleasesReply
-	(*DeleteServiceRequest)(nil),         // 106: dona.v1.DeleteServiceRequest
-	(*DeleteReleaseRequest)(nil),         // 107: dona.v1.DeleteReleaseRequest
-	(*DeleteArtifactRequest)(nil),        // 108: dona.v1.DeleteArtifactRequest
-	(*ListServicesRequest)(nil),          // 109: dona.v1.ListServicesRequest
-	(*ListServicesReply)(nil),            // 110: dona.v1.ListServicesReply
-	(*AttestationRequest)(nil),           // 111: dona.v1.AttestationRequest
-	(*AttestationReply)(nil),             // 112: dona.v1.AttestationReply
-	(*Comparison)(nil),                   // 113: dona.v1.Comparison
-	(*SuspectedRoute)(nil),               // 114: dona.v1.SuspectedRoute
-	(*FailedRoute)(nil),                  // 115: dona.v1.FailedRoute
-	(*ComparedTraffic)(nil),              // 116: dona.v1.ComparedTraffic
-	(*ComparedPeriod)(nil),               // 117: dona.v1.ComparedPeriod
-	(*Cohort)(nil),                       // 118: dona.v1.Cohort
-	(*SymptomCount)(nil),                 // 119: dona.v1.SymptomCount
-	(*CallSample)(nil),                   // 120: dona.v1.CallSample
-	(*ShapeChange)(nil),                  // 121: dona.v1.ShapeChange
-	(*ShapeObservation)(nil),             // 122: dona.v1.ShapeObservation
-	nil,                                  // 123: dona.v1.EndpointHeartbeat.LabelsEntry
-	nil,                                  // 124: dona.v1.Boundaries.ByRegionEntry
-	(*ReleaseSummary_Evidence)(nil),      // 125: dona.v1.ReleaseSummary.Evidence
-	(*ReleaseSummary_Action)(nil),        // 126: dona.v1.ReleaseSummary.Action
-	nil,                                  // 127: dona.v1.RegisterArtifactRequest.LabelsEntry
-	nil,                                  // 128: dona.v1.Artifact.LabelsEntry
-	nil,                                  // 129: dona.v1.CreateReleaseRequest.ConfigEntry
-	nil,                                  // 130: dona.v1.Release.ConfigEntry
-	nil,                                  // 131: dona.v1.StatusReply.VariantImagesEntry
-	(*Plan)(nil),                         // 132: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 133: google.protobuf.Struct
-	(*Alert)(nil),                        // 134: dona.v1.Alert
+	(Alert_Kind)(0),                      // 13: dona.v1.Alert.Kind
+	(RolloutStatus_Cause)(0),             // 14: dona.v1.RolloutStatus.Cause
+	(RolloutStatus_State)(0),             // 15: dona.v1.RolloutStatus.State
+	(ReleaseSummary_Level)(0),            // 16: dona.v1.ReleaseSummary.Level
+	(ReleaseSummary_Action_Kind)(0),      // 17: dona.v1.ReleaseSummary.Action.Kind
+	(AfterPromotionStatus_State)(0),      // 18: dona.v1.AfterPromotionStatus.State
+	(AnalysisResult_Cause)(0),            // 19: dona.v1.AnalysisResult.Cause
+	(StartDeploymentRequest_Strategy)(0), // 20: dona.v1.StartDeploymentRequest.Strategy
+	(Deployment_State)(0),                // 21: dona.v1.Deployment.State
+	(EndpointHealth_State)(0),            // 22: dona.v1.EndpointHealth.State
+	(ShapeObservation_Result)(0),         // 23: dona.v1.ShapeObservation.Result
+	(*Empty)(nil),                        // 24: dona.v1.Empty
+	(*EndpointHeartbeat)(nil),            // 25: dona.v1.EndpointHeartbeat
+	(*ErrorCounts)(nil),                  // 26: dona.v1.ErrorCounts
+	(*UncaughtError)(nil),                // 27: dona.v1.UncaughtError
+	(*GetDrainStatusRequest)(nil),        // 28: dona.v1.GetDrainStatusRequest
+	(*DrainStatus)(nil),                  // 29: dona.v1.DrainStatus
+	(*RegisterAck)(nil),                  // 30: dona.v1.RegisterAck
+	(*WatchConfigRequest)(nil),           // 31: dona.v1.WatchConfigRequest
+	(*ConfigSnapshot)(nil),               // 32: dona.v1.ConfigSnapshot
+	(*Boundaries)(nil),                   // 33: dona.v1.Boundaries
+	(*PreviewTarget)(nil),                // 34: dona.v1.PreviewTarget
+	(*LastResort)(nil),                   // 35: dona.v1.LastResort
+	(*LastResortEndpoint)(nil),           // 36: dona.v1.LastResortEndpoint
+	(*Endpoint)(nil),                     // 37: dona.v1.Endpoint
+	(*VariantWeight)(nil),                // 38: dona.v1.VariantWeight
+	(*Route)(nil),                        // 39: dona.v1.Route
+	(*SetWeightsRequest)(nil),            // 40: dona.v1.SetWeightsRequest
+	(*VariantShare)(nil),                 // 41: dona.v1.VariantShare
+	(*ResidencyPolicy)(nil),              // 42: dona.v1.ResidencyPolicy
+	(*FlagRule)(nil),                     // 43: dona.v1.FlagRule
+	(*FlagValue)(nil),                    // 44: dona.v1.FlagValue
+	(*Condition)(nil),                    // 45: dona.v1.Condition
+	(*Bucketing)(nil),                    // 46: dona.v1.Bucketing
+	(*SplitShare)(nil),                   // 47: dona.v1.SplitShare
+	(*TargetingRule)(nil),                // 48: dona.v1.TargetingRule
+	(*SetFlagRequest)(nil),               // 49: dona.v1.SetFlagRequest
+	(*FlagInfo)(nil),                     // 50: dona.v1.FlagInfo
+	(*StatsBatch)(nil),                   // 51: dona.v1.StatsBatch
+	(*RouteWatch)(nil),                   // 52: dona.v1.RouteWatch
+	(*RouteTest)(nil),                    // 53: dona.v1.RouteTest
+	(*RehearsalSettings)(nil),            // 54: dona.v1.RehearsalSettings
+	(*BakeSettings)(nil),                 // 55: dona.v1.BakeSettings
+	(*RehearsalReport)(nil),              // 56: dona.v1.RehearsalReport
+	(*Page)(nil),                         // 57: dona.v1.Page
+	(*RouteOpinions)(nil),                // 58: dona.v1.RouteOpinions
+	(*RoutingProblems)(nil),              // 59: dona.v1.RoutingProblems
+	(*CertificateProblem)(nil),           // 60: dona.v1.CertificateProblem
+	(*FlagUse)(nil),                      // 61: dona.v1.FlagUse
+	(*OpenCalls)(nil),                    // 62: dona.v1.OpenCalls
+	(*CallOutcome)(nil),                  // 63: dona.v1.CallOutcome
+	(*Exposure)(nil),                     // 64: dona.v1.Exposure
+	(*AuditEvent)(nil),                   // 65: dona.v1.AuditEvent
+	(*AppliedConfig)(nil),                // 66: dona.v1.AppliedConfig
+	(*ReportAck)(nil),                    // 67: dona.v1.ReportAck
+	(*StartRolloutRequest)(nil),          // 68: dona.v1.StartRolloutRequest
+	(*ExploreLogin)(nil),                 // 69: dona.v1.ExploreLogin
+	(*RolloutStep)(nil),                  // 70: dona.v1.RolloutStep
+	(*AnalysisQuery)(nil),                // 71: dona.v1.AnalysisQuery
+	(*ControlRolloutRequest)(nil),        // 72: dona.v1.ControlRolloutRequest
+	(*Alert)(nil),                        // 73: dona.v1.Alert
+	(*RolloutStatus)(nil),                // 74: dona.v1.RolloutStatus
+	(*ReleaseSummary)(nil),               // 75: dona.v1.ReleaseSummary
+	(*BakeStatus)(nil),                   // 76: dona.v1.BakeStatus
+	(*AfterPromotionStatus)(nil),         // 77: dona.v1.AfterPromotionStatus
+	(*AnalysisResult)(nil),               // 78: dona.v1.AnalysisResult
+	(*VariantStats)(nil),                 // 79: dona.v1.VariantStats
+	(*RegisterArtifactRequest)(nil),      // 80: dona.v1.RegisterArtifactRequest
+	(*Artifact)(nil),                     // 81: dona.v1.Artifact
+	(*CreateReleaseRequest)(nil),         // 82: dona.v1.CreateReleaseRequest
+	(*Release)(nil),                      // 83: dona.v1.Release
+	(*StartDeploymentRequest)(nil),       // 84: dona.v1.StartDeploymentRequest
+	(*Deployment)(nil),                   // 85: dona.v1.Deployment
+	(*SetIngressRequest)(nil),            // 86: dona.v1.SetIngressRequest
+	(*SetSharedServiceRequest)(nil),      // 87: dona.v1.SetSharedServiceRequest
+	(*SetServicePolicyRequest)(nil),      // 88: dona.v1.SetServicePolicyRequest
+	(*GetStatusRequest)(nil),             // 89: dona.v1.GetStatusRequest
+	(*StatusReply)(nil),                  // 90: dona.v1.StatusReply
+	(*ServiceHealth)(nil),                // 91: dona.v1.ServiceHealth
+	(*Outage)(nil),                       // 92: dona.v1.Outage
+	(*CallerStatus)(nil),                 // 93: dona.v1.CallerStatus
+	(*EndpointError)(nil),                // 94: dona.v1.EndpointError
+	(*CheckStatus)(nil),                  // 95: dona.v1.CheckStatus
+	(*EndpointHealth)(nil),               // 96: dona.v1.EndpointHealth
+	(*ServicePolicy)(nil),                // 97: dona.v1.ServicePolicy
+	(*ExposureCount)(nil),                // 98: dona.v1.ExposureCount
+	(*WatcherSummary)(nil),               // 99: dona.v1.WatcherSummary
+	(*Ingress)(nil),                      // 100: dona.v1.Ingress
+	(*WatchIngressRequest)(nil),          // 101: dona.v1.WatchIngressRequest
+	(*IngressRules)(nil),                 // 102: dona.v1.IngressRules
+	(*SharedService)(nil),                // 103: dona.v1.SharedService
+	(*ListArtifactsRequest)(nil),         // 104: dona.v1.ListArtifactsRequest
+	(*ListArtifactsReply)(nil),           // 105: dona.v1.ListArtifactsReply
+	(*ListReleasesRequest)(nil),          // 106: dona.v1.ListReleasesRequest
+	(*ListReleasesReply)(nil),            // 107: dona.v1.ListReleasesReply
+	(*DeleteServiceRequest)(nil),         // 108: dona.v1.DeleteServiceRequest
+	(*DeleteReleaseRequest)(nil),         // 109: dona.v1.DeleteReleaseRequest
+	(*DeleteArtifactRequest)(nil),        // 110: dona.v1.DeleteArtifactRequest
+	(*ListServicesRequest)(nil),          // 111: dona.v1.ListServicesRequest
+	(*ListServicesReply)(nil),            // 112: dona.v1.ListServicesReply
+	(*AttestationRequest)(nil),           // 113: dona.v1.AttestationRequest
+	(*AttestationReply)(nil),             // 114: dona.v1.AttestationReply
+	(*Comparison)(nil),                   // 115: dona.v1.Comparison
+	(*SuspectedRoute)(nil),               // 116: dona.v1.SuspectedRoute
+	(*FailedRoute)(nil),                  // 117: dona.v1.FailedRoute
+	(*ComparedTraffic)(nil),              // 118: dona.v1.ComparedTraffic
+	(*ComparedPeriod)(nil),               // 119: dona.v1.ComparedPeriod
+	(*Cohort)(nil),                       // 120: dona.v1.Cohort
+	(*SymptomCount)(nil),                 // 121: dona.v1.SymptomCount
+	(*CallSample)(nil),                   // 122: dona.v1.CallSample
+	(*ShapeChange)(nil),                  // 123: dona.v1.ShapeChange
+	(*ShapeObservation)(nil),             // 124: dona.v1.ShapeObservation
+	nil,                                  // 125: dona.v1.EndpointHeartbeat.LabelsEntry
+	nil,                                  // 126: dona.v1.Boundaries.ByRegionEntry
+	(*ReleaseSummary_Evidence)(nil),      // 127: dona.v1.ReleaseSummary.Evidence
+	(*ReleaseSummary_Action)(nil),        // 128: dona.v1.ReleaseSummary.Action
+	nil,                                  // 129: dona.v1.RegisterArtifactRequest.LabelsEntry
+	nil,                                  // 130: dona.v1.Artifact.LabelsEntry
+	nil,                                  // 131: dona.v1.CreateReleaseRequest.ConfigEntry
+	nil,                                  // 132: dona.v1.Release.ConfigEntry
+	nil,                                  // 133: dona.v1.StatusReply.VariantImagesEntry
+	(*Plan)(nil),                         // 134: dona.v1.Plan
+	(*structpb.Struct)(nil),              // 135: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
-	123, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
-	25,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
-	26,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
-	36,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
-	37,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
-	42,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
-	41,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
-	132, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
+	125, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
+	26,  // 1: dona.v1.EndpointHeartbeat.errors:type_name -> dona.v1.ErrorCounts
+	27,  // 2: dona.v1.ErrorCounts.errors:type_name -> dona.v1.UncaughtError
+	37,  // 3: dona.v1.ConfigSnapshot.endpoints:type_name -> dona.v1.Endpoint
+	38,  // 4: dona.v1.ConfigSnapshot.weights:type_name -> dona.v1.VariantWeight
+	43,  // 5: dona.v1.ConfigSnapshot.flags:type_name -> dona.v1.FlagRule
+	42,  // 6: dona.v1.ConfigSnapshot.residency:type_name -> dona.v1.ResidencyPolicy
+	134, // 7: dona.v1.ConfigSnapshot.plan:type_name -> dona.v1.Plan
 	5,   // 8: dona.v1.ConfigSnapshot.form:type_name -> dona.v1.ConfigSnapshot.Form
 	6,   // 9: dona.v1.ConfigSnapshot.replaced:type_name -> dona.v1.ConfigSnapshot.Section
-	34,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
-	53,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
-	33,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
-	51,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
-	32,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
-	124, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
-	35,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
-	37,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
-	36,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
+	35,  // 10: dona.v1.ConfigSnapshot.last_resort:type_name -> dona.v1.LastResort
+	54,  // 11: dona.v1.ConfigSnapshot.rehearsal:type_name -> dona.v1.RehearsalSettings
+	34,  // 12: dona.v1.ConfigSnapshot.preview:type_name -> dona.v1.PreviewTarget
+	52,  // 13: dona.v1.ConfigSnapshot.route_watch:type_name -> dona.v1.RouteWatch
+	33,  // 14: dona.v1.ConfigSnapshot.boundaries:type_name -> dona.v1.Boundaries
+	126, // 15: dona.v1.Boundaries.by_region:type_name -> dona.v1.Boundaries.ByRegionEntry
+	36,  // 16: dona.v1.LastResort.endpoints:type_name -> dona.v1.LastResortEndpoint
+	38,  // 17: dona.v1.LastResort.weights:type_name -> dona.v1.VariantWeight
+	37,  // 18: dona.v1.LastResortEndpoint.endpoint:type_name -> dona.v1.Endpoint
 	7,   // 19: dona.v1.LastResortEndpoint.cause:type_name -> dona.v1.LastResortEndpoint.Cause
-	38,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
-	40,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
-	47,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
+	39,  // 20: dona.v1.VariantWeight.routes:type_name -> dona.v1.Route
+	41,  // 21: dona.v1.SetWeightsRequest.shares:type_name -> dona.v1.VariantShare
+	48,  // 22: dona.v1.FlagRule.targeting:type_name -> dona.v1.TargetingRule
 	0,   // 23: dona.v1.FlagRule.type:type_name -> dona.v1.FlagType
-	43,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
-	44,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
+	44,  // 24: dona.v1.FlagRule.values:type_name -> dona.v1.FlagValue
+	45,  // 25: dona.v1.FlagRule.prerequisites:type_name -> dona.v1.Condition
 	8,   // 26: dona.v1.Condition.operator:type_name -> dona.v1.Condition.Operator
-	45,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
+	46,  // 27: dona.v1.Condition.bucketing:type_name -> dona.v1.Bucketing
 	9,   // 28: dona.v1.TargetingRule.operator:type_name -> dona.v1.TargetingRule.Operator
-	44,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
-	46,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
-	45,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
-	42,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
-	49,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
-	62,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
-	63,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
-	64,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
-	65,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
-	62,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
-	61,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
-	60,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
-	58,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
-	55,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
-	52,  // 43: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
-	54,  // 44: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
-	56,  // 45: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
-	57,  // 46: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
-	57,  // 47: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
-	59,  // 48: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
-	120, // 49: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
+	45,  // 29: dona.v1.TargetingRule.conditions:type_name -> dona.v1.Condition
+	47,  // 30: dona.v1.TargetingRule.split:type_name -> dona.v1.SplitShare
+	46,  // 31: dona.v1.TargetingRule.bucketing:type_name -> dona.v1.Bucketing
+	43,  // 32: dona.v1.SetFlagRequest.rule:type_name -> dona.v1.FlagRule
+	50,  // 33: dona.v1.SetFlagRequest.info:type_name -> dona.v1.FlagInfo
+	63,  // 34: dona.v1.StatsBatch.calls:type_name -> dona.v1.CallOutcome
+	64,  // 35: dona.v1.StatsBatch.exposures:type_name -> dona.v1.Exposure
+	65,  // 36: dona.v1.StatsBatch.audits:type_name -> dona.v1.AuditEvent
+	66,  // 37: dona.v1.StatsBatch.applied:type_name -> dona.v1.AppliedConfig
+	63,  // 38: dona.v1.StatsBatch.abandoned:type_name -> dona.v1.CallOutcome
+	62,  // 39: dona.v1.StatsBatch.open:type_name -> dona.v1.OpenCalls
+	61,  // 40: dona.v1.StatsBatch.flag_uses:type_name -> dona.v1.FlagUse
+	59,  // 41: dona.v1.StatsBatch.routing_problems:type_name -> dona.v1.RoutingProblems
+	56,  // 42: dona.v1.StatsBatch.rehearsals:type_name -> dona.v1.RehearsalReport
+	53,  // 43: dona.v1.RouteWatch.tests:type_name -> dona.v1.RouteTest
+	55,  // 44: dona.v1.RehearsalSettings.bake:type_name -> dona.v1.BakeSettings
+	57,  // 45: dona.v1.RehearsalReport.pages:type_name -> dona.v1.Page
+	58,  // 46: dona.v1.RehearsalReport.opinions:type_name -> dona.v1.RouteOpinions
+	58,  // 47: dona.v1.RehearsalReport.fallback_opinions:type_name -> dona.v1.RouteOpinions
+	60,  // 48: dona.v1.RoutingProblems.certificates:type_name -> dona.v1.CertificateProblem
+	122, // 49: dona.v1.CallOutcome.sample:type_name -> dona.v1.CallSample
 	1,   // 50: dona.v1.Exposure.reason:type_name -> dona.v1.Reason
 	10,  // 51: dona.v1.AuditEvent.decision:type_name -> dona.v1.AuditEvent.Decision
-	70,  // 52: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
-	69,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
-	38,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
-	68,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	133, // 56: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	71,  // 52: dona.v1.StartRolloutRequest.analysis:type_name -> dona.v1.AnalysisQuery
+	70,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
+	39,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
+	69,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
+	135, // 56: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
 	11,  // 57: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
 	12,  // 58: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	14,  // 59: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	76,  // 60: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	69,  // 61: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	74,  // 62: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	75,  // 63: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	73,  // 64: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	13,  // 65: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	134, // 66: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	134, // 67: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	15,  // 68: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	125, // 69: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	126, // 70: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	17,  // 71: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 72: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	18,  // 73: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	127, // 74: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	128, // 75: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	129, // 76: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	130, // 77: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	19,  // 78: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	67,  // 79: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	19,  // 80: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	20,  // 81: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	41,  // 82: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	133, // 83: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	133, // 84: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	31,  // 85: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	72,  // 86: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	77,  // 87: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	83,  // 88: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	97,  // 89: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	98,  // 90: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	101, // 91: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	96,  // 92: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	95,  // 93: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	93,  // 94: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	131, // 95: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	36,  // 96: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	89,  // 97: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	90,  // 98: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	91,  // 99: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	92,  // 100: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	94,  // 101: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	21,  // 102: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	41,  // 103: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	133, // 104: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	133, // 105: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 106: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	65,  // 107: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	98,  // 108: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	79,  // 109: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	81,  // 110: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	116, // 111: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	116, // 112: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	116, // 113: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	116, // 114: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	116, // 115: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	116, // 116: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	116, // 117: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	57,  // 118: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	115, // 119: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	114, // 120: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	26,  // 121: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	121, // 122: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 123: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	118, // 124: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	118, // 125: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	117, // 126: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	118, // 127: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	118, // 128: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	119, // 129: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 130: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 131: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	122, // 132: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	121, // 133: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	22,  // 134: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	16,  // 135: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	24,  // 136: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	30,  // 137: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	50,  // 138: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	99,  // 139: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	27,  // 140: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	48,  // 141: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	67,  // 142: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	71,  // 143: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	39,  // 144: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	78,  // 145: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	80,  // 146: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	82,  // 147: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	84,  // 148: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	85,  // 149: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	86,  // 150: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	87,  // 151: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	87,  // 152: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	109, // 153: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	102, // 154: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	104, // 155: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	106, // 156: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	107, // 157: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	108, // 158: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	111, // 159: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	29,  // 160: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	31,  // 161: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	66,  // 162: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	100, // 163: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	28,  // 164: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	23,  // 165: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	23,  // 166: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	72,  // 167: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	23,  // 168: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	79,  // 169: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	81,  // 170: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	83,  // 171: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	23,  // 172: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	23,  // 173: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	23,  // 174: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	88,  // 175: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	88,  // 176: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	110, // 177: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	103, // 178: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	105, // 179: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	23,  // 180: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	23,  // 181: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	23,  // 182: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	112, // 183: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	160, // [160:184] is the sub-list for method output_type
-	136, // [136:160] is the sub-list for method input_type
-	136, // [136:136] is the sub-list for extension type_name
-	136, // [136:136] is the sub-list for extension extendee
-	0,   // [0:136] is the sub-list for field type_name
+	13,  // 59: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	15,  // 60: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	78,  // 61: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	70,  // 62: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	76,  // 63: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	77,  // 64: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	75,  // 65: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	14,  // 66: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	73,  // 67: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	73,  // 68: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	16,  // 69: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	127, // 70: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	128, // 71: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	18,  // 72: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 73: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	19,  // 74: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	129, // 75: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	130, // 76: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	131, // 77: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	132, // 78: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	20,  // 79: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	68,  // 80: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	20,  // 81: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	21,  // 82: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	42,  // 83: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	135, // 84: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	135, // 85: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	32,  // 86: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	74,  // 87: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	79,  // 88: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	85,  // 89: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	99,  // 90: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	100, // 91: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	103, // 92: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	98,  // 93: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	97,  // 94: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	95,  // 95: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	133, // 96: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	37,  // 97: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	91,  // 98: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	92,  // 99: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	93,  // 100: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	94,  // 101: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	96,  // 102: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	22,  // 103: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	42,  // 104: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	135, // 105: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	135, // 106: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 107: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	66,  // 108: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	100, // 109: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	81,  // 110: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	83,  // 111: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	118, // 112: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	118, // 113: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	118, // 114: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	118, // 115: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	118, // 116: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	118, // 117: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	118, // 118: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	58,  // 119: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	117, // 120: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	116, // 121: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	27,  // 122: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	123, // 123: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 124: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	120, // 125: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	120, // 126: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	119, // 127: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	120, // 128: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	120, // 129: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	121, // 130: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 131: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 132: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	124, // 133: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	123, // 134: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	23,  // 135: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	17,  // 136: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	25,  // 137: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	31,  // 138: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	51,  // 139: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	101, // 140: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	28,  // 141: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	49,  // 142: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	68,  // 143: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	72,  // 144: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	40,  // 145: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	80,  // 146: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	82,  // 147: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	84,  // 148: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	86,  // 149: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	87,  // 150: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	88,  // 151: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	89,  // 152: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	89,  // 153: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	111, // 154: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	104, // 155: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	106, // 156: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	108, // 157: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	109, // 158: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	110, // 159: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	113, // 160: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	30,  // 161: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	32,  // 162: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	67,  // 163: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	102, // 164: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	29,  // 165: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	24,  // 166: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	24,  // 167: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	74,  // 168: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	24,  // 169: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	81,  // 170: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	83,  // 171: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	85,  // 172: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	24,  // 173: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	24,  // 174: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	24,  // 175: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	90,  // 176: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	90,  // 177: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	112, // 178: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	105, // 179: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	107, // 180: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	24,  // 181: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	24,  // 182: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	24,  // 183: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	114, // 184: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	161, // [161:185] is the sub-list for method output_type
+	137, // [137:161] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }
@@ -12676,7 +12915,6 @@ func file_dona_v1_control_proto_init() {
 	if File_dona_v1_control_proto != nil {
 		return
 	}
-	file_dona_v1_alert_proto_init()
 	file_dona_v1_plan_proto_init()
 	file_dona_v1_control_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[21].OneofWrappers = []any{
@@ -12687,15 +12925,15 @@ func file_dona_v1_control_proto_init() {
 	}
 	file_dona_v1_control_proto_msgTypes[27].OneofWrappers = []any{}
 	file_dona_v1_control_proto_msgTypes[44].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[59].OneofWrappers = []any{}
-	file_dona_v1_control_proto_msgTypes[63].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[60].OneofWrappers = []any{}
+	file_dona_v1_control_proto_msgTypes[64].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dona_v1_control_proto_rawDesc), len(file_dona_v1_control_proto_rawDesc)),
-			NumEnums:      23,
-			NumMessages:   109,
+			NumEnums:      24,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2140,7 +2140,7 @@ var File_dona_v1_host_proto protoreflect.FileDescriptor
 
 const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x12dona/v1/host.proto\x12\adona.v1\x1a\x13dona/v1/alert.proto\x1a\x1ddona/v1/cluster_plugins.proto\"\x14\n" +
+	"\x12dona/v1/host.proto\x12\adona.v1\x1a\x1ddona/v1/cluster_plugins.proto\x1a\x15dona/v1/control.proto\"\x14\n" +
 	"\x12ListPluginsRequest\"\xbc\x01\n" +
 	"\x10ListPluginsReply\x12/\n" +
 	"\aplugins\x18\x01 \x03(\v2\x15.dona.v1.PluginStatusR\aplugins\x126\n" +
@@ -2446,8 +2446,8 @@ func file_dona_v1_host_proto_init() {
 	if File_dona_v1_host_proto != nil {
 		return
 	}
-	file_dona_v1_alert_proto_init()
 	file_dona_v1_cluster_plugins_proto_init()
+	file_dona_v1_control_proto_init()
 	file_dona_v1_host_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
