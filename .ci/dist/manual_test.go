@@ -90,7 +90,7 @@ func TestLinksToExamplesAndProtocolResolve(t *testing.T) {
 	if checked["examples"] == 0 || checked["proto"] == 0 {
 		t.Errorf("found too few links: %v", checked)
 	}
-	for _, script := range []string{"python-errors/python-errors", "node-http/main.js"} {
+	for _, script := range []string{"order-value/order-value", "node-http/main.js"} {
 		if files["examples/plugins/"+script].mode != 0o755 {
 			t.Errorf("%s is not executable", script)
 		}

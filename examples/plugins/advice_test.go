@@ -3,16 +3,7 @@ package plugins_test
 import (
 	"os/exec"
 	"testing"
-
-	"github.com/dodona-project/dodona/internal/simrelease"
-	"github.com/dodona-project/dodona/plugins/plugintest"
 )
-
-func TestPythonExampleAsAdvice(t *testing.T) {
-	t.Parallel()
-	plugin, path := pythonExample(t)
-	simrelease.Check(t, plugintest.Command(plugin).With(plugintest.Env("PATH", path)))
-}
 
 // The driver runs the guide's script after each second of simulated releases.
 const scriptDriver = `

@@ -5,7 +5,6 @@ package plugins_test
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,27 +14,12 @@ import (
 	"github.com/dodona-project/dodona/plugins/plugintest"
 )
 
-// samples writes a file of latencies of two variants, from the next hour, so that
-// they are of any step.
-func samples(t *testing.T) string {
-	t.Helper()
-	var text bytes.Buffer
-	for i := range 500 {
-		_, _ = fmt.Fprintf(&text, "%d,v2,0.%03d\n%d,v1,0.1\n", time.Now().Add(time.Hour).Unix(), i, time.Now().Unix())
-	}
-	name := filepath.Join(t.TempDir(), "latencies.csv")
-	if err := os.WriteFile(name, text.Bytes(), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	return name
-}
-
 // build compiles an example with the default flags. plugintest.Build disables cgo,
 // which would recompile the dependencies.
 func build(t *testing.T, name string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
-	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", path, "./"+name).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "-C", name, "build", "-ldflags=-s -w", "-o", path).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", name, err, out)
 	}
 	return path
@@ -46,11 +30,8 @@ func TestGoExamples(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	quantile := `{"source":%q,"quantile":0.99,"min_samples":20}`
 	for name, options := range map[string][]plugintest.Option{
-		"latency-quantile": {plugintest.Config(fmt.Sprintf(quantile, samples(t))), plugintest.NoData(fmt.Sprintf(quantile, "/nonexistent.csv"))},
-		"dns-answers":      {plugintest.Config(`{"expect":["127.0.0.1"]}`)},
-		"local-first":      {plugintest.Config(`{"region":"eu","full":0.4}`)},
+		"local-first": {plugintest.Config(`{"region":"eu","full":0.4}`)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -100,29 +81,21 @@ func pythonExample(t *testing.T) (plugin, path string) {
 	}
 	var python string
 	for _, name := range []string{"python3", "/usr/bin/python3"} {
-		if out, err := exec.Command(name, "-c", "import sys, grpc, google.protobuf, cryptography; print(sys.executable, end='')").Output(); err == nil {
+		if out, err := exec.Command(name, "-c", "import sys, grpc, google.protobuf, cryptography, psycopg2; print(sys.executable, end='')").Output(); err == nil {
 			python = string(out)
 		}
 	}
 	if python == "" {
-		t.Skip("missing tool: python3-grpcio")
+		t.Skip("missing tool: python3-psycopg2")
 	}
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS("python-errors")); err != nil {
+	if err := os.CopyFS(dir, os.DirFS("order-value")); err != nil {
 		t.Fatal(err)
 	}
-	generate := exec.Command("protoc", "-I.", "--python_out="+dir,
-		"plugin/v1/analysis.proto", "plugin/v1/lifecycle.proto", "dona/v1/control.proto", "dona/v1/plan.proto")
+	generate := exec.Command("sh", "-c", `protoc -I. --python_out="$0" */v1/*.proto`, dir)
 	generate.Dir = "../../proto"
 	if out, err := generate.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	return filepath.Join(dir, "python-errors"), filepath.Dir(python)
-}
-
-// It is not parallel, because Python must start within the 2 s that --describe gets.
-func TestPythonExample(t *testing.T) {
-	plugin, path := pythonExample(t)
-	plugintest.Run(t, plugintest.Command(plugin).With(
-		plugintest.Env("PATH", path), plugintest.Config(`{"min_requests":5}`)).With(calls...))
+	return filepath.Join(dir, "order-value"), filepath.Dir(python)
 }

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-const pythonExample = "examples/plugins/python-errors/"
+const pythonExample = "examples/plugins/order-value/"
 
 // addPython adds a program that shares the example's implementation of the protocol. The protobuf
 // modules come from this program's descriptors, so the author does not need protoc.

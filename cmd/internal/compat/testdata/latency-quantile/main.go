@@ -1,4 +1,4 @@
-// Command latency-quantile is an example of an analysis plugin: it measures a quantile
+// Command latency-quantile is the analysis plugin of the upgrade tests. It measures a quantile
 // of the canary's latencies since the step began, from CSV in a file or at a URL. Each
 // line is the time as unix seconds, the variant, and the latency in seconds.
 package main
