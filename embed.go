@@ -18,7 +18,7 @@ import (
 //go:embed sdk/shared/atomicfile sdk/shared/backend sdk/shared/secretfile sdk/shared/semver
 //go:embed sdk/shared/textfile sdk/shared/units sdk/shared/yamldoc
 //go:embed plugins/*.go plugins/analysis plugins/probe plugins/strategy plugins/plugintest
-//go:embed plugins/image plugins/lock plugins/restrict plugins/runner plugins/watchdog
+//go:embed plugins/image plugins/internal plugins/lock plugins/restrict plugins/runner plugins/watchdog
 //go:embed internal/backoff internal/childproc internal/planweight internal/plugintrial internal/querylint internal/replay
 //go:embed examples/plugins/order-value/dodona/*.py
 //go:embed examples/plugins/node-http/dodona/*.js examples/plugins/node-http/package.json
