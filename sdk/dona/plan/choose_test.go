@@ -180,9 +180,9 @@ func TestPeakEWMAPrefersTheFaster(t *testing.T) {
 		got := caller(t, ewmaOf(t, 2, c), c, 3000, func(i int) (time.Duration, bool) {
 			return []time.Duration{time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond}[i], true
 		})
-		// Of two draws the faster wins: 5/9, 3/9, 1/9; the slow one a little more as
-		// its estimate falls.
-		if got[0] < 1350 || got[0] > 1850 || got[2] > 700 || got[2] < 100 {
+		// Of two different candidates the faster wins: 2/3, 1/3, and the slow one only
+		// as its estimate falls.
+		if got[0] < 1800 || got[0] > 2200 || got[2] > 30 {
 			t.Errorf("calls of 1, 10 and 100 ms: %v", got)
 		}
 	})

@@ -107,9 +107,26 @@ func (s *slot) cost() (cost float64, falling estimate) {
 	}
 }
 
-// cheaper reports whether a call to s costs less than one to t. The clock, which
-// costs more than all the rest, is read only when it matters.
-func (s *slot) cheaper(t *slot) bool {
+// idleMargin is how many times faster than an idle slot a challenger must be. Estimates are never
+// equal, so without a margin their noise would replace the weights.
+const idleMargin = 2
+
+// handicap is the factor by which s must be cheaper than the drawn slot to displace it. The cost
+// of an idle slot does not include its weight.
+func (s *slot) handicap(drawn *slot) float64 {
+	factor := 1.0
+	if drawn.load.InFlight() <= 0 {
+		factor = idleMargin
+	}
+	if s.load.InFlight() <= 0 {
+		factor *= max(1, float64(drawn.weight)/float64(s.weight))
+	}
+	return factor
+}
+
+// cheaperBy reports whether a call to s, multiplied by factor, costs less than one to t. The
+// clock, which costs more than all the rest, is read only when it matters.
+func (s *slot) cheaperBy(factor float64, t *slot) bool {
 	x, fallsX := s.cost()
 	y, fallsY := t.cost()
 	if fallsX|fallsY != 0 {
@@ -121,5 +138,5 @@ func (s *slot) cheaper(t *slot) bool {
 			y *= fallsY.left(now)
 		}
 	}
-	return x < y
+	return x*factor < y
 }

@@ -267,9 +267,13 @@ func (k *Picker) Choose(key uint64, tried []string) (index int, load *Load) {
 	// The default plan, without the calls of the general path.
 	if k != nil && k.algorithm == leastConnections && k.choices == 2 && len(tried) == 0 && len(k.slots) > 1 {
 		random := rand.Uint64()
-		a, b := &k.slots[k.draw(uint32(random))], &k.slots[k.draw(uint32(random>>32))]
-		if b.lessBusy(a) {
+		first := k.draw(uint32(random))
+		a, b := &k.slots[first], &k.slots[k.draw(uint32(random>>32))]
+		switch {
+		case b.lessBusy(a):
 			a = b
+		case a == b && a.load.InFlight() > 0:
+			a = &k.slots[k.challenge(first, nil)]
 		}
 		return int(a.index), a.load
 	}

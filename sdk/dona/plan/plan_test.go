@@ -270,9 +270,8 @@ func TestLeastConnections(t *testing.T) {
 		c[0].Load.Begin()
 	}
 	got = counts(t, k, 3, 40_000)
-	// Only when both draws land on it: 0.5 * 0.5.
-	if share := float64(got[0]) / 40_000; share < 0.23 || share > 0.27 {
-		t.Errorf("busy: share %.3f, want 0.25", share)
+	if got[0] > 0 {
+		t.Errorf("busy: %d picks, want none", got[0])
 	}
 	for range 50 {
 		c[0].Load.End()
