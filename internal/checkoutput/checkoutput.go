@@ -1,5 +1,6 @@
 // Package checkoutput defines how the evidence of a failed script stores its output: a heading
-// line, stdout and stderr. The exec plugin writes it, and the CLI shows its end.
+// line, stdout and stderr. The exec plugin writes it, and the CLI shows its end, or an
+// excerpt of the evidence of another plugin.
 package checkoutput
 
 import (

@@ -41,7 +41,7 @@ func (a *App) PrintProto(m proto.Message) error {
 	if err != nil {
 		return Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
 	}
-	return a.printCompact(raw)
+	return a.PrintRawJSON(raw)
 }
 
 // PrintJSON writes v, which is not a protobuf message, as one line of JSON.
@@ -50,12 +50,12 @@ func (a *App) PrintJSON(v any) error {
 	if err != nil {
 		return Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
 	}
-	return a.printCompact(raw)
+	return a.PrintRawJSON(raw)
 }
 
-// printCompact writes JSON on one line. protojson varies its whitespace on purpose, and
+// PrintRawJSON writes JSON on one line. protojson varies its whitespace on purpose, and
 // --watch promises one object per line.
-func (a *App) printCompact(raw []byte) error {
+func (a *App) PrintRawJSON(raw []byte) error {
 	var b bytes.Buffer
 	if err := json.Compact(&b, raw); err != nil {
 		return Failf("OUTPUT", "cannot encode the response as JSON: %v", err)

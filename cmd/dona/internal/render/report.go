@@ -21,24 +21,33 @@ type report struct {
 }
 
 // RolloutReport shows a rollout's verdict and evidence on a terminal.
-func (s Style) RolloutReport(d *donav1.RolloutDetail) []string {
+func (s Style) RolloutReport(d *donav1.RolloutDetail, failed ...FailedCheck) []string {
 	r := newReport(d, Clean)
 	out := append([]string{s.paint(stateColor(d.GetStatus().GetState()), r.title)}, r.facts...)
+	for _, f := range failed {
+		out = append(out, f.outputBlock()...)
+	}
 	for _, t := range r.tables {
 		out = append(append(out, ""), t.lines(s)...)
 	}
 	if advice := AcceptAdvice(d.GetStatus()); len(advice) > 0 {
 		out = slices.Concat(out, []string{""}, advice)
 	}
+	for _, f := range failed {
+		out = append(out, f.advice(Clean)...)
+	}
 	return out
 }
 
 // MarkdownReport is RolloutReport as GitHub Flavored Markdown.
-func MarkdownReport(d *donav1.RolloutDetail) []string {
+func MarkdownReport(d *donav1.RolloutDetail, failed ...FailedCheck) []string {
 	r := newReport(d, codeSpan)
 	out := []string{"### " + r.title, ""}
 	for _, fact := range r.facts {
 		out = append(out, "- "+fact)
+	}
+	for _, f := range failed {
+		out = append(out, f.markdownBlock()...)
 	}
 	for _, t := range r.tables {
 		out = append(out, "")
@@ -51,6 +60,9 @@ func MarkdownReport(d *donav1.RolloutDetail) []string {
 	}
 	if advice := AcceptAdvice(d.GetStatus()); len(advice) > 0 { // no line of it can start with a fence
 		out = slices.Concat(out, []string{"", "```text"}, advice, []string{"```"})
+	}
+	for _, f := range failed {
+		out = append(out, f.advice(commandSpan)...)
 	}
 	return append(out, "")
 }

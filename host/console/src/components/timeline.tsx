@@ -1,54 +1,16 @@
-import { decodeText } from "../api";
-import type { AuditEntry, EvidenceRef } from "../api.gen";
-import { entryTitle, evidenceTitle } from "../audit-titles";
+import type { AuditEntry } from "../api.gen";
+import { entryTitle } from "../audit-titles";
 import { clock, day, num } from "../format";
-import { useQuery } from "../query";
 import { flagLink, rolloutLink } from "../router";
 import { showDialog } from "./dialog";
-import { Facts, Loaded, type Tone } from "./layout";
-import { Pictures, splitScreenshots } from "./pictures";
-
-function indent(text: string) {
-  if (/[:,[]\s*-?\d{16}/.test(text)) return text; // parsing would round large integers
-  try {
-    return JSON.stringify(JSON.parse(text), null, 2);
-  } catch {
-    return text; // a plugin's evidence can have any format
-  }
-}
-
-const isRehearsal = (item: EvidenceRef) => item.kind === "query:built-in rehearsal";
-
-function Evidence({ service, item }: { service?: string; item: EvidenceRef }) {
-  const query = useQuery("GetEvidence", { service, sha256: item.sha256 }, Infinity);
-  const title = `Evidence: ${evidenceTitle(item.kind)}`;
-  return (
-    <div>
-      <h3>{title}</h3>
-      <p class="note mono">sha256:{item.sha256}</p>
-      <Loaded query={query}>
-        {({ data }) => {
-          const [text, shots] = isRehearsal(item) ? splitScreenshots(decodeText(data)) : [decodeText(data)];
-          return (
-            <>
-              {shots && <Pictures page={shots.page} stable={shots.stable} canary={shots.canary} />}
-              <textarea class="output" readOnly aria-label={title} value={indent(text)} />
-            </>
-          );
-        }}
-      </Loaded>
-    </div>
-  );
-}
+import { EvidenceList } from "./evidence";
+import { Facts, type Tone } from "./layout";
 
 export function showEntry(entry: AuditEntry) {
-  const items = [...(entry.evidence ?? [])].sort((a, b) => Number(isRehearsal(b)) - Number(isRehearsal(a)));
   showDialog(
     `Audit entry ${entry.seq}: ${entryTitle(entry.kind)}`,
     <>
-      {items.map((item) => (
-        <Evidence key={item.kind} service={entry.service} item={item} />
-      ))}
+      <EvidenceList entry={entry} />
       <Facts
         items={{
           kind: entry.kind,

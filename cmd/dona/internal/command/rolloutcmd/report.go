@@ -15,8 +15,9 @@ func reportCommand(a *cliapp.App) *cobra.Command {
 		Use:     "report SERVICE",
 		Short:   "Show a rollout's verdict, and the canary and stable side by side",
 		Example: `  dona rollout report web --variant v2 --markdown >>"$GITHUB_STEP_SUMMARY"`,
-		Long: `Show the verdict of the service's latest rollout, its reason, and what callers saw of
-stable and of the canary. The exit code does not depend on the verdict.`,
+		Long: `Show the verdict of the service's latest rollout, its reason, the evidence of its
+failed checks, and what callers saw of stable and of the canary.
+The exit code does not depend on the verdict.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch err := checkNames(cmd, "id", "variant"); {
@@ -27,9 +28,9 @@ stable and of the canary. The exit code does not depend on the verdict.`,
 			case markdown && a.JSON:
 				return cliapp.Usagef("--markdown cannot be combined with --json")
 			}
-			format, formatScript := a.Style().RolloutReport, render.FailedScript.Lines
+			format := a.Style().RolloutReport
 			if markdown {
-				format, formatScript = render.MarkdownReport, render.FailedScript.Markdown
+				format = render.MarkdownReport
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) (err error) {
 				if variant != "" {
@@ -38,9 +39,19 @@ stable and of the canary. The exit code does not depend on the verdict.`,
 					}
 				}
 				request := &donav1.GetRolloutRequest{Service: args[0], Id: id}
-				return cliapp.CallAndPrint(c, "rollout of "+args[0], donav1.NewInsightsClient(c.GRPC).GetRollout, request, func(d *donav1.RolloutDetail) []string {
-					return append(format(d), reportScripts(a, c, d.GetStatus(), formatScript)...)
-				})
+				d, err := cliapp.Call(c, "rollout of "+args[0], donav1.NewInsightsClient(c.GRPC).GetRollout, request)
+				if err != nil {
+					return err
+				}
+				failed := failedWithEvidence(a, c, d.GetStatus())
+				if !a.JSON {
+					return a.PrintLines(format(d, failed...)...)
+				}
+				raw, err := reportJSON(d, failed)
+				if err != nil {
+					return cliapp.Failf("OUTPUT", "cannot encode the response as JSON: %v", err)
+				}
+				return a.PrintRawJSON(raw)
 			})
 		},
 	}

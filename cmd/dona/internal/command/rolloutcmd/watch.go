@@ -26,7 +26,7 @@ type watcher struct {
 	warned         render.Warned
 	start          quietStart
 	rehearsed      string          // ID of the rollout whose rehearsal has been printed
-	shownScripts   map[string]bool // by rollout, check and verdict
+	shownChecks    map[string]bool // by rollout, check and verdict
 }
 
 func watchCommand(a *cliapp.App) *cobra.Command {
@@ -110,7 +110,7 @@ func (w *watcher) watchRollout(c *cliapp.Conn, service, id string, stepDuration 
 		view := render.RolloutOf(reply)
 		view.StepDwell = stepDuration
 		err := w.show(update{message: st, view: view, summarized: st, line: render.Line(view), mark: render.Mark(view), starting: render.StartingLine(st)})
-		w.showScripts(c, st)
+		w.showEvidence(c, st)
 		switch {
 		case err != nil || st.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
 			return true, err
@@ -144,7 +144,7 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 			message: v, view: render.Rollout{Status: rollout}, summarized: render.SummarizedRollout(v),
 			line: line, mark: mark, starting: render.VariantStartingLine(v),
 		})
-		w.showScripts(c, rollout)
+		w.showEvidence(c, rollout)
 		switch {
 		case err != nil:
 			return true, err

@@ -19,27 +19,53 @@ var (
 	plainWord       = regexp.MustCompile(`^[\w.-]+$`)
 )
 
-// A FailedScript is a check of a rollout whose command did not pass.
-type FailedScript struct {
+// A FailedCheck is a check of a rollout that did not pass.
+type FailedCheck struct {
 	Rollout  *donav1.RolloutStatus
 	Check    *donav1.AnalysisResult
 	Evidence []byte
 }
 
-// Lines shows the end of the output, and after a breach how to run the script on stable.
-func (f FailedScript) Lines() (lines []string) {
-	if output := f.output(); len(output) > 0 {
-		lines = append([]string{"", "Output of " + Clean(f.Check.GetName()) + ":"}, output...)
+// IsScript reports whether the check has run a command.
+func (f FailedCheck) IsScript() bool { return f.Check.GetProvider() == checkoutput.Provider }
+
+// Lines shows the evidence, and after a script's breach how to run it on stable.
+func (f FailedCheck) Lines() []string { return append(f.outputBlock(), f.advice(Clean)...) }
+
+// Text returns an excerpt of the evidence as printable lines.
+func (f FailedCheck) Text() (lines []string) {
+	excerpt := checkoutput.Excerpt
+	if f.IsScript() {
+		excerpt = checkoutput.Tail
 	}
-	return append(lines, f.advice(Clean)...)
+	for _, line := range excerpt(f.Evidence) {
+		lines = append(lines, plainText(line))
+	}
+	return lines
 }
 
-// Markdown is Lines as GitHub Flavored Markdown.
-func (f FailedScript) Markdown() (lines []string) {
-	if output := f.output(); len(output) > 0 {
-		lines = slices.Concat([]string{"Output of " + codeSpan(f.Check.GetName()) + ":", "", "```text"}, output, []string{"```"})
+func (f FailedCheck) heading(quote func(string) string) string {
+	if f.IsScript() {
+		return "Output of " + quote(f.Check.GetName()) + ":"
 	}
-	return slices.Concat(lines, f.advice(commandSpan), []string{""})
+	return "Evidence of " + quote(f.Check.GetName()) + ":"
+}
+
+func (f FailedCheck) outputBlock() []string {
+	output := f.output()
+	if len(output) == 0 {
+		return nil
+	}
+	return append([]string{"", f.heading(Clean)}, output...)
+}
+
+// markdownBlock is outputBlock as GitHub Flavored Markdown.
+func (f FailedCheck) markdownBlock() []string {
+	output := f.output()
+	if len(output) == 0 {
+		return nil
+	}
+	return slices.Concat([]string{"", f.heading(codeSpan), "", "```text"}, output, []string{"```"})
 }
 
 // commandSpan is codeSpan outside a table, where a pipe is harmless.
@@ -49,13 +75,13 @@ func commandSpan(text string) string {
 
 // output is empty if the check's detail has all of it. Each line has a prefix, so that it cannot
 // close a code block or pass for a line of dona.
-func (f FailedScript) output() (lines []string) {
-	tail := checkoutput.Tail(f.Evidence)
-	if len(tail) == 1 && strings.Contains(f.Check.GetDetail(), strings.TrimSpace(tail[0])) {
+func (f FailedCheck) output() (lines []string) {
+	text := f.Text()
+	if len(text) == 1 && strings.Contains(f.Check.GetDetail(), strings.TrimSpace(text[0])) {
 		return nil
 	}
-	for _, line := range tail {
-		lines = append(lines, strings.TrimRight("  | "+plainText(line), " "))
+	for _, line := range text {
+		lines = append(lines, strings.TrimRight("  | "+line, " "))
 	}
 	return lines
 }
@@ -70,8 +96,9 @@ func plainText(line string) string {
 	return Clean(line)
 }
 
-func (f FailedScript) advice(quote func(string) string) []string {
-	if f.Check.GetVerdict() != donav1.Verdict_VERDICT_BREACH || f.Rollout.GetState() != donav1.RolloutStatus_STATE_ROLLED_BACK {
+func (f FailedCheck) advice(quote func(string) string) []string {
+	rolledBack := f.Check.GetVerdict() == donav1.Verdict_VERDICT_BREACH && f.Rollout.GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK
+	if !rolledBack || !f.IsScript() {
 		return nil
 	}
 	name, stable := f.Check.GetName(), f.Rollout.GetStableVariant()
