@@ -23,7 +23,7 @@ func checkAccept(req *donav1.ControlRolloutRequest) error {
 		return refusal.Field("differences", "must have at most %d entries, got %d", comparison.MaxAccepted, n)
 	}
 	for i, text := range req.GetDifferences() {
-		if err := cmp.Or(comparison.CheckDifference(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
+		if err := cmp.Or(comparison.CheckAcceptable(text), limits.Text(text, limits.ReasonLen)); err != nil && text != comparison.Migration {
 			return refusal.Field(fmt.Sprintf("differences[%d]", i), "%v; got %s", err, limits.Quote(text))
 		}
 	}
@@ -46,10 +46,11 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	}
 	added, found, phase := req.GetDifferences(), differencesOf(r), phaseOf(r.GetState())
 	compares := comparison.Selected(r.GetSpec()) || r.GetSpec().GetRehearse()
+	onlyOwn := len(added) > 0 && len(classify.WithoutOwn(added)) == 0
 	switch {
 	case variant == "", req.GetVariant() == "" && phase == Promoted:
 		return precondition("variant", "is required, because service %s has no release in progress or rolled back", service)
-	case phase.Live() && !compares:
+	case phase.Live() && !compares && !onlyOwn:
 		return precondition("variant", "is %s, whose rollout does not use the compare gate", limits.Quote(variant))
 	case phase.Live() && r.GetDeferred() != 0:
 		return precondition("variant", "is %s, whose rollback is deferred: try again when it has completed", limits.Quote(variant))
@@ -59,6 +60,9 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 		added = found
 	}
 	all := rollouts.Union(accepted, added)
+	if phase == RolledBack { // a promotion has moved them to the record, which the next attempt replaces
+		all = rollouts.Union(all, classify.OnlyOwn(r.GetAccepted()))
+	}
 	if len(all) > comparison.MaxAccepted {
 		return precondition("differences", "would exceed the limit of %d for one variant: accept a prefix, or a symptom for all routes instead", comparison.MaxAccepted)
 	}
@@ -69,11 +73,11 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if err := c.o.Audit.Append(tx, service, audit.Entry{Kind: "difference.accept", Actor: actor, Detail: detail}); err != nil {
 		return err
 	}
-	covers := func(names []string) bool { return len(names) > 0 && len(classify.Uncovered(all, names)) == 0 }
+	affectsCounts := !onlyOwn && !slices.Equal(added, []string{comparison.Migration})
 	switch {
-	case phase.Live() && !slices.Equal(added, []string{comparison.Migration}) && len(all) > len(accepted): // the counts so far include the difference
+	case phase.Live() && affectsCounts && len(all) > len(accepted): // the counts so far include the difference
 		return c.compareAgain(tx, service, r)
-	case phase == RolledBack && (covers(found) || covers(r.GetAllDifferences())):
+	case phase == RolledBack && (allowsRetry(all, found) || allowsRetry(all, r.GetAllDifferences())):
 		return c.retryAccepted(tx, actor, service, variant)
 	}
 	return nil

@@ -55,7 +55,7 @@ func (c *Controller) carryAccepted(tx store.ReadTx, r *statev1.Rollout, before *
 }
 
 // inherited returns what was accepted for the variants that a canary supersedes. Their accept lists
-// are not included, because a later commit has its own.
+// are not included, because a later commit has its own. Nor are the failures of the user's checks.
 func (c *Controller) inherited(tx store.ReadTx, spec *donav1.StartRolloutRequest, previous *statev1.Rollout) (all []string, _ error) {
 	superseded, err := c.variants.WaitingBefore(tx, spec.Service, spec.CanaryVariant)
 	if err != nil {
@@ -75,14 +75,14 @@ func (c *Controller) inherited(tx store.ReadTx, spec *donav1.StartRolloutRequest
 		if err != nil {
 			return nil, err
 		}
-		all = rollouts.Union(all, accepted)
+		all = rollouts.Union(all, classify.WithoutOwn(accepted))
 	}
 	return all[:min(len(all), comparison.MaxAccepted)], nil
 }
 
 // describeAccepted adds the accepted and the remaining differences to a status.
 func describeAccepted(tx store.ReadTx, r *statev1.Rollout, st *donav1.RolloutStatus) (err error) {
-	if st.Accepted, err = rollouts.AcceptedIn(tx, r); err != nil {
+	if st.Accepted, err = rollouts.AllAcceptedIn(tx, r); err != nil {
 		return err
 	}
 	st.Inherited = r.GetInherited()

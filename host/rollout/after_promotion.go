@@ -105,7 +105,7 @@ func (actions) ResultsAfterPromotion(tx store.ReadTx, w afterpromotion.Watch) (r
 		}
 		result := c.proto()
 		result.AfterPromotion = true
-		results = append(results, afterpromotion.Result{AnalysisResult: result, Began: c.Began})
+		results = append(results, afterpromotion.Result{AnalysisResult: result, Began: c.Began, Differences: c.namedDifferences()})
 	}
 	return results, nil
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/crash"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -415,7 +416,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if d.Next.Phase == Promoted {
-		accepted, err := rollouts.AcceptedIn(tx, next)
+		accepted, err := rollouts.AllAcceptedIn(tx, next)
 		if err != nil {
 			return nil, err
 		}
@@ -451,7 +452,7 @@ func (c *Controller) commit(tx store.Tx, service string, s *scene, d Decision, a
 		}
 	}
 	if !s.state.Phase.Live() || !d.Next.Phase.Live() {
-		end := variants.Ending{WasDeferred: s.state.deferred != 0, FailureLimit: s.state.Plan.rules().FailureLimit(s.counts, len(next.Accepted) > 0)}
+		end := variants.Ending{WasDeferred: s.state.deferred != 0, FailureLimit: s.state.Plan.rules().FailureLimit(s.counts, len(classify.WithoutOwn(next.Accepted)) > 0)}
 		end.Rates = s.state.Plan.rules().RatesAtEnd(s.counts, s.state.usual, c.o.WallClock())
 		end.Forced = s.evidence.Op == PromoteAll
 		end.GateReplaced = s.state.input(s.evidence, s.now).Comparison.Replaced || c.gateReplaced()

@@ -21,15 +21,20 @@ func (c Check) namedDifferences() []string {
 	if c.Verdict != Breach || c.advisory {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(c.Result.Took.Differences), func(name string) bool { return comparison.CheckDifference(name) != nil })
+	return slices.DeleteFunc(slices.Clone(c.Result.Took.Differences), func(name string) bool { return comparison.CheckAcceptable(name) != nil })
 }
 
-// differencesOf names what a plugin found in a rollout, or else what the compare gate did.
+// differencesOf names what the plugins found in a rollout. Unless one of them has named a built-in
+// difference, that of the compare gate comes first.
 func differencesOf(r *statev1.Rollout) []string {
-	if named := r.GetBreachDifferences(); len(named) > 0 {
+	named := r.GetBreachDifferences()
+	if len(classify.WithoutOwn(named)) > 0 {
 		return named
 	}
-	return withoutEmpty([]string{differenceOf(r)})
+	if ofGate := differenceOf(r); ofGate != "" && !slices.Contains(named, ofGate) {
+		return append([]string{ofGate}, named...)
+	}
+	return named
 }
 
 // differenceOf names what looks worse in a live rollout, or what the compare gate rolled back.
@@ -44,16 +49,6 @@ func differenceOf(r *statev1.Rollout) string {
 	}
 	// Hosts up to 0.4.0 recorded it only in the plugin's state.
 	return cmp.Or(r.GetDifference(), comparison.ParseAssessment(r.GetAnalysisState()[i]).Difference)
-}
-
-// logUnknownDifferences reports the names that namedDifferences drops.
-func (c *Controller) logUnknownDifferences(service string, q Query, m Measurement) {
-	for _, name := range m.Differences {
-		if err := comparison.CheckDifference(name); err != nil {
-			c.log.Warn("ignoring a difference that a check named; only built-in symptoms can be accepted",
-				"service", service, "check", q.Name, "difference", name, "error", err)
-		}
-	}
 }
 
 // recordDifferences notes everything that the checks of a rollback have found, which can be more

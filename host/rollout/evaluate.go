@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -59,8 +58,6 @@ type evaluator struct {
 	// The plugin's last state, and whether it contains a secret. Used only while busy.
 	state   []byte
 	private bool
-
-	differences []string // of the latest result, so that each is logged once
 }
 
 // evaluate starts every query of a live rollout that is due.
@@ -155,10 +152,6 @@ func (c *Controller) ask(ctx context.Context, key evalKey, q Query, e *evaluator
 	if comparison.IsGate(req.GetQuery()) && !result.Took.failed {
 		result.summarize(q, req, c.gateReplaced())
 	}
-	if !slices.Equal(e.differences, result.Took.Differences) {
-		e.differences = result.Took.Differences
-		c.logUnknownDifferences(key.service, q, result.Took)
-	}
 	e.state, e.private = result.Took.State, result.Took.privateState
 	if wait, err = c.publish(ctx, key, q, result); err != nil {
 		c.failed(ctx, "save query result", key.service, err)
@@ -233,7 +226,7 @@ func (c *Controller) request(tx store.ReadTx, key evalKey, r *statev1.Rollout, s
 
 // addTargets adds what a check requires to send requests of its own to the variants.
 func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, spec *donav1.StartRolloutRequest) error {
-	var errs [4]error
+	var errs [5]error
 	addresses := func(variant, other string) ([]string, error) {
 		if rehearsal.IsCheck(req.Query) {
 			return c.variants.ComparableAddresses(tx, req.Service, variant, other)
@@ -244,6 +237,7 @@ func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, 
 	req.Site, errs[1] = pages.Origin(tx, req.Service, spec.GetRehearsePaths()...)
 	req.StableAddresses, errs[2] = addresses(req.StableVariant, req.CanaryVariant)
 	req.Rehearsal, errs[3] = c.rehearsalInput(tx, req.Service, spec)
+	errs[4] = addOwnAccepted(tx, req)
 	return cmp.Or(errs[:]...)
 }
 
@@ -255,10 +249,13 @@ func (c *Controller) expandQuery(req *pluginv1.EvaluateRequest) {
 
 // call expands the query and evaluates it, within the query's timeout and slack.
 func (c *Controller) call(ctx context.Context, req *pluginv1.EvaluateRequest, timeout time.Duration) (m Measurement, err error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout+slack)
+	limited, cancel := context.WithTimeout(ctx, timeout+slack)
 	defer cancel()
 	c.expandQuery(req)
-	m, err = c.o.Analyzer.Evaluate(ctx, req.GetQuery().GetProvider(), req)
+	m, err = c.o.Analyzer.Evaluate(limited, req.GetQuery().GetProvider(), req)
+	if err == nil {
+		m, err = c.applyAccepted(ctx, req, m)
+	}
 	verdict := "error"
 	if err == nil {
 		verdict = strings.ToLower(judged(req.GetQuery(), m).String())

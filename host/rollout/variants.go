@@ -143,6 +143,8 @@ func (a actions) RollBackTo(tx store.Tx, service, variant string, plan variants.
 			return nil, err
 		}
 		d.Decisive, cause.check = &check, check.Name
+		s.record.BreachDifferences = check.namedDifferences()
+		s.record.AllDifferences = s.record.BreachDifferences
 	}
 	d.withdraw(RolledBack, s.evidence, cause, "breach", breach.Reason)
 	return a.commit(tx, service, s, d, actor)

@@ -11,8 +11,11 @@ const AnyBelow = "/**"
 // Covers reports whether a list of accepted differences includes one, which is SYMPTOM or
 // SYMPTOM:PAGE. An entry may also omit the method, or end in AnyBelow. A route includes its pages,
 // and matches its private name. A prefix cannot match the private names of the routes below it.
-// A page includes its fields.
+// A page includes its fields. An own difference must be listed as it is.
 func Covers(accepted []string, difference string) bool {
+	if IsOwn(difference) {
+		return slices.Contains(accepted, difference)
+	}
 	symptom, page, _ := strings.Cut(difference, ":")
 	return slices.ContainsFunc(accepted, func(entry string) bool {
 		acceptedSymptom, pattern, hasPattern := strings.Cut(entry, ":")

@@ -29,6 +29,9 @@ var (
 func CheckEntry(entry string) error {
 	symptom, page, _ := strings.Cut(entry, ":")
 	if err := CheckDifference(symptom); err != nil {
+		if classify.IsOwn(entry) {
+			return fmt.Errorf("%w; the failure of your own check can be accepted only for one version, with dona rollout accept", err)
+		}
 		return err
 	}
 	if symptom == classify.ChangedField {

@@ -44,6 +44,18 @@ const (
 	Exposed       = "exposed" // a path no longer requires credentials
 )
 
+// CheckAcceptable validates a difference that can be accepted for one version: a built-in or an own one.
+func CheckAcceptable(text string) error {
+	if classify.IsOwn(text) {
+		return nil
+	}
+	err := CheckDifference(text)
+	if err != nil && strings.HasPrefix(text, "check") {
+		return fmt.Errorf("%w; or check:CHECK:NAME, as dona rollout report shows it", err)
+	}
+	return err
+}
+
 // CheckDifference validates SYMPTOM or SYMPTOM:ROUTE. A changed shape may have a field after its route.
 func CheckDifference(text string) error {
 	var names []string

@@ -152,6 +152,9 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 	m.PrivateState = !bytes.Equal(m.State, who.RedactBytes(m.State))
 	if m.Verdict == breach {
 		m.Differences = differencesOf(reply, who.Redact)
+		if f.host != nil && len(m.Differences) < len(reply.Differences) {
+			f.host.Repaired(id, "differences must be at most 16 printable lines of at most 256 bytes, without a secret; this breach cannot be accepted")
+		}
 	}
 	m.Plugin, m.Version, m.Digest = who.Name, who.Version, who.Digest
 	return m, nil

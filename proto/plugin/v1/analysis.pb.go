@@ -460,8 +460,9 @@ type EvaluateReply struct {
 	InvalidQuery bool `protobuf:"varint,8,opt,name=invalid_query,json=invalidQuery,proto3" json:"invalid_query,omitempty"`
 	// The backend is unreachable or failing, so the host backs off as after an error.
 	BackendError bool `protobuf:"varint,9,opt,name=backend_error,json=backendError,proto3" json:"backend_error,omitempty"`
-	// With BREACH: up to 16 names, as SYMPTOM or SYMPTOM:ROUTE, that dona rollout accept adds to
-	// Rehearsal.accepted.
+	// With BREACH: the name of every failure, such as a test's title, for dona rollout accept. The
+	// host treats a breach as a pass if it has at most 16 names and all are accepted. A built-in
+	// SYMPTOM:ROUTE is only added to Rehearsal.accepted.
 	Differences   []string `protobuf:"bytes,10,rep,name=differences,proto3" json:"differences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

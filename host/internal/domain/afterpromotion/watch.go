@@ -167,6 +167,8 @@ func (w Watch) Until() time.Time {
 type Result struct {
 	*donav1.AnalysisResult
 	Began time.Time // store clock; zero if nothing was measured
+
+	Differences []string // that a breach has named, and that are not accepted
 }
 
 // Count applies the newest result of each check, in the order of Checks. It returns a check whose

@@ -27,6 +27,9 @@ func (in *Input) breachedChecks() *finding {
 		f.now = append(f.now, "Dodona will not roll back, because "+first.Obstacle)
 	}
 	in.offerWayBack(f, first.Predecessor)
+	if first.Difference != "" {
+		f.actions = append(f.actions, in.accept("Accept as intended", first.Variant, first.Difference))
+	}
 	f.actions = append(f.actions, in.report(first.Variant))
 	return f
 }

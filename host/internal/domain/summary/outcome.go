@@ -262,7 +262,7 @@ func (in *Input) describeRollback() string {
 		return outcome + ", because it failed the rehearsal"
 	case rehearsed && lostContent:
 		return outcome + ", because " + route + " has lost its content"
-	case difference != "":
+	case difference != "" && !classify.IsOwn(difference):
 		return outcome + ", because " + clause(route, verbOf(symptom).past)
 	case breached >= 0 && in.Status.Analysis[breached].Provider == verdict.Provider:
 		return outcome + ", because its requests exceeded a limit"

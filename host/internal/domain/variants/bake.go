@@ -11,6 +11,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -33,7 +34,7 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error 
 	now, duration := units.ToMS(tx.Now()), units.Seconds(spec.GetBakeSeconds()).Milliseconds()
 	settings := &donav1.BakeSettings{
 		Variant: spec.CanaryVariant, Fallback: spec.StableVariant,
-		Accepted: r.Accepted, SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
+		Accepted: classify.WithoutOwn(r.Accepted), SuccessStatuses: limits.HTTPStatuses(spec.SuccessStatuses),
 	}
 	b := &statev1.Bake{Settings: settings, RolloutId: r.Id, Replaced: spec.StableVariant, FallbackSinceMs: now, DeadlineMs: now + duration, Forced: forced}
 	b.OwnGate = comparison.SelectedAsAdvisory(spec)

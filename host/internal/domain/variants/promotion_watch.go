@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -93,10 +94,22 @@ func (m *Manager) watchChecks(tx store.Tx, l *lineup, durability store.Durabilit
 		obstacle = w.Spec.StableVariant + " cannot take the traffic"
 	}
 	if !w.Ended() {
-		return w.Concerns(obstacle), nil, nil
+		return withDifferences(w.Concerns(obstacle), results), nil, nil
 	}
 	l.PromotionWatch = nil
 	return nil, nil, endWatch(tx, w, w.Status(""))
+}
+
+// withDifferences gives the warning of each breach the first failure that its check has named.
+// Once that is accepted, the check's next result names the next one.
+func withDifferences(concerns []*statev1.Concern, results []afterpromotion.Result) []*statev1.Concern {
+	for _, c := range concerns {
+		at := slices.IndexFunc(results, func(r afterpromotion.Result) bool { return r.Name == c.Subject })
+		if at >= 0 && c.Kind == statev1.Concern_KIND_CHECK_BREACHED {
+			c.Difference = cmp.Or(classify.OnlyOwn(results[at].Differences)...)
+		}
+	}
+	return concerns
 }
 
 // endOfWatch explains why the checks no longer measure what they were meant to, or returns "".

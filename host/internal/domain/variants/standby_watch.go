@@ -107,7 +107,8 @@ func (l *lineup) accepted(tx store.ReadTx, variant string) ([]string, error) {
 	if l.rollout.GetSpec().GetCanaryVariant() == variant {
 		return rollouts.AcceptedIn(tx, l.rollout)
 	}
-	return rollouts.AcceptedFor(tx, l.service, variant)
+	accepted, err := rollouts.AcceptedFor(tx, l.service, variant)
+	return classify.WithoutOwn(accepted), err
 }
 
 // alarm describes a failing successor and returns its standby, or describes a release that waits because

@@ -43,7 +43,7 @@ func (m *Manager) reviewAccept(tx store.ReadTx, l *lineup, req *donav1.SyncVaria
 	deferred := l.rollingOut() && l.rollout.Deferred != 0
 	switch {
 	case len(all) > len(accepted):
-		if r.allows(field, m.Rollouts.CheckAccept(accept), l.operatorInCharge(), l.canAccept()) && !deferred {
+		if r.allows(field, m.Rollouts.CheckAccept(accept), l.operatorInCharge(), l.canAccept(accept)) && !deferred {
 			r.accept = accept
 		}
 	case len(remaining) > 0 && (listHelps || len(requested) > 0):
@@ -82,14 +82,15 @@ func (m *Manager) reviewAcceptAfterPromotion(tx store.ReadTx, l *lineup, req *do
 		notServing = errors.New(variant + " does not have all traffic")
 	}
 	accept := &donav1.ControlRolloutRequest{Service: req.Service, Variant: variant, Differences: rollouts.Union(accepted, requested), Reason: byAnnotation}
-	if r.allows("accept", m.Rollouts.CheckAccept(accept), l.operatorInCharge(), l.canAccept(), notServing) {
+	if r.allows("accept", m.Rollouts.CheckAccept(accept), l.operatorInCharge(), l.canAccept(accept), notServing) {
 		r.accept = accept
 	}
 	return nil
 }
 
-func (l *lineup) canAccept() error {
+func (l *lineup) canAccept(req *donav1.ControlRolloutRequest) error {
 	switch {
+	case len(classify.WithoutOwn(req.Differences)) == 0:
 	case !comparison.Selected(l.template), l.rollingOut() && !comparison.Selected(l.rollout.Spec):
 		return errors.New("the service does not use the compare gate")
 	case len(l.template.FailureStatuses) > 0:

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -22,13 +23,19 @@ func Union(lists ...[]string) []string {
 // AcceptList returns the accept list with which a rollout started.
 func AcceptList(r *statev1.Rollout) []string { return Union(r.GetSpec().GetAccept(), r.GetDeclared()) }
 
-// AcceptedIn returns the differences that a rollout, and the standby watch after it, ignore.
+// AcceptedIn returns the built-in differences that a rollout, and the standby watch after it, ignore.
 func AcceptedIn(tx store.ReadTx, r *statev1.Rollout) ([]string, error) {
+	all, err := AllAcceptedIn(tx, r)
+	return classify.WithoutOwn(all), err
+}
+
+// AllAcceptedIn is AcceptedIn with the differences that the user's checks have named.
+func AllAcceptedIn(tx store.ReadTx, r *statev1.Rollout) ([]string, error) {
 	own, err := AcceptedFor(tx, r.GetSpec().GetService(), r.GetSpec().GetCanaryVariant())
 	return Union(own, AcceptList(r), r.GetInherited(), r.GetAccepted()), err
 }
 
-// Accepted is AcceptedIn for the canary of a service's newest rollout, and otherwise AcceptedFor.
+// Accepted returns the built-in differences that are accepted for a variant.
 func Accepted(tx store.ReadTx, service, variant string) ([]string, error) {
 	var r statev1.Rollout
 	if err := LoadOptional(tx, Key(service), &r); err != nil {
@@ -37,7 +44,25 @@ func Accepted(tx store.ReadTx, service, variant string) ([]string, error) {
 	if r.Spec != nil && r.Spec.CanaryVariant == variant {
 		return AcceptedIn(tx, &r)
 	}
-	return AcceptedFor(tx, service, variant)
+	accepted, err := AcceptedFor(tx, service, variant)
+	return classify.WithoutOwn(accepted), err
+}
+
+// AcceptedOwn returns the differences of the user's checks that are accepted for a variant. Those
+// checks may still run after its promotion, and after the next rollout has begun.
+func AcceptedOwn(tx store.ReadTx, service, variant string) ([]string, error) {
+	var r statev1.Rollout
+	if err := LoadOptional(tx, Key(service), &r); err != nil {
+		return nil, err
+	}
+	accepted, err := AcceptedFor(tx, service, variant)
+	switch variant {
+	case r.GetSpec().GetCanaryVariant():
+		accepted = Union(accepted, r.Accepted)
+	case r.GetSpec().GetStableVariant():
+		accepted = Union(accepted, r.StableAccepted)
+	}
+	return classify.OnlyOwn(accepted), err
 }
 
 // AcceptedFor returns the differences that were accepted for a variant by name. Its promotion

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -41,6 +42,9 @@ With inspect, there are also exposed, shape, which can name one field as in
 "dona rollout report" lists the routes. A route without a method matches every
 method, and one that ends in /** is a prefix.
 
+A failure that your own check has named is check:CHECK:NAME. The check passes while
+every failure that it names is accepted. No other variant inherits that.
+
 The difference "migration" declares that the previous version must get no requests
 after the promotion to find out whether it does better.`,
 		Args: cliapp.Args("SERVICE"),
@@ -56,7 +60,7 @@ after the promotion to find out whether it does better.`,
 		},
 	}
 	cmd.Flags().StringVar(&request.Variant, "variant", "", "the variant that differs (default: the latest rollout's canary)")
-	cmd.Flags().StringArrayVar(&request.Differences, "difference", nil, "`SYMPTOM[:ROUTE]` to accept; repeatable (default: the one that the rollout reports)")
+	cmd.Flags().StringArrayVar(&request.Differences, "difference", nil, "`SYMPTOM[:ROUTE]` or check:CHECK:NAME to accept; repeatable (default: the one that the rollout reports)")
 	cliapp.ReasonFlag(cmd, &request.Reason)
 	return cmd
 }
@@ -87,6 +91,11 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 	accepted := request.Differences
 	if len(accepted) == 0 && rollout.GetDifference() != "" {
 		accepted = []string{rollout.GetDifference()}
+		for _, own := range classify.OnlyOwn(rollout.GetAccepted()) {
+			if own != rollout.GetDifference() {
+				accepted = append(accepted, own)
+			}
+		}
 	}
 	warnAboutAccepted(a, variant, accepted, rollout)
 	return a.Print(st, func() []string {
@@ -115,6 +124,8 @@ func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout
 		switch {
 		case !strings.Contains(difference, ":") && difference != comparison.Migration:
 			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
+		case lacksCheck(rollout, difference):
+			a.Warnf("%s names no check of the rollout of %s", limits.Quote(difference), variant)
 		case oldHost && strings.HasSuffix(difference, classify.AnyBelow):
 			a.Warnf("the host ignores the prefix %s, which requires 0.6.0; name each route, or upgrade the host", limits.Quote(difference))
 		}
@@ -122,6 +133,12 @@ func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout
 	if remaining := rollout.GetDifferences(); len(remaining) > 0 {
 		a.Warnf("%s has other differences, which are not accepted: %s", variant, render.Clean(strings.Join(remaining, ", ")))
 	}
+}
+
+// lacksCheck reports whether an own difference belongs to none of a rollout's checks. rollout may be nil.
+func lacksCheck(rollout *donav1.RolloutStatus, difference string) bool {
+	names := func(check *donav1.AnalysisResult) bool { return classify.IsOwnOf(check.GetName(), difference) }
+	return rollout != nil && classify.IsOwn(difference) && !slices.ContainsFunc(rollout.Analysis, names)
 }
 
 // adviseAccepting prints how to accept the differences of a rollback. With --json, they are only a

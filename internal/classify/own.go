@@ -1,0 +1,56 @@
+package classify
+
+import (
+	"slices"
+	"strings"
+)
+
+// An own difference is a failure that a user's check has named, as check:CHECK:NAME. Only the
+// same string covers it, so it has no effect on the built-in checks or on another check.
+const ownPrefix = "check:"
+
+// Commas separate the differences in a Kubernetes annotation.
+var (
+	escapeCheck = strings.NewReplacer(",", "%2C", ":", "%3A")
+	escapeName  = strings.NewReplacer(",", "%2C")
+)
+
+// Own returns the difference for a name that a check has returned.
+func Own(check, name string) string {
+	return ownPrefix + escapeCheck.Replace(check) + ":" + escapeName.Replace(strings.TrimSpace(name))
+}
+
+// OwnName returns the name in an own difference, or "" if difference is not a valid one.
+func OwnName(difference string) string {
+	rest, hasPrefix := strings.CutPrefix(difference, ownPrefix)
+	check, name, _ := strings.Cut(rest, ":")
+	if !hasPrefix || check == "" {
+		return ""
+	}
+	return name
+}
+
+// IsOwn reports whether a difference is an own one.
+func IsOwn(difference string) bool { return OwnName(difference) != "" }
+
+// IsOwnOf reports whether a difference is an own one of this check.
+func IsOwnOf(check, difference string) bool {
+	return IsOwn(difference) && strings.HasPrefix(difference, Own(check, ""))
+}
+
+// OnlyOwn returns the own differences of a list.
+func OnlyOwn(differences []string) []string {
+	return slices.DeleteFunc(slices.Clone(differences), func(name string) bool { return !IsOwn(name) })
+}
+
+// WithoutOwn returns the built-in differences of a list.
+func WithoutOwn(differences []string) []string {
+	return slices.DeleteFunc(slices.Clone(differences), IsOwn)
+}
+
+// NamesPage reports whether a difference is limited to a part of a service, as SYMPTOM:ROUTE is.
+func NamesPage(difference string) bool {
+	_, page, _ := strings.Cut(difference, ":")
+	_, path, hasPath := strings.Cut(page, "/")
+	return hasPath && "/"+path != AnyBelow
+}
