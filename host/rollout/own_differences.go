@@ -20,12 +20,12 @@ import (
 // applied, so every phase and every host sees the same verdict.
 
 // qualify returns the difference for a name in a check's reply. A built-in symptom keeps its meaning
-// with a route, or from a built-in check. Otherwise a check that calls its failure "slow" would turn
-// off the comparison of latencies.
+// only with a route, or a check that calls its failure "slow" would turn off the comparison of
+// latencies. The built-in checks have no own differences, because they do not name every failure.
 func qualify(q *donav1.AnalysisQuery, name string) string {
 	builtInCheck := q.GetProvider() == comparison.Provider || q.GetProvider() == rehearsal.Provider
-	meansBuiltIn := builtInCheck || classify.NamesPage(name)
-	if meansBuiltIn && comparison.CheckDifference(name) == nil {
+	builtInName := classify.NamesPage(name) && comparison.CheckDifference(name) == nil
+	if builtInCheck || builtInName {
 		return name
 	}
 	return classify.Own(q.GetName(), name)

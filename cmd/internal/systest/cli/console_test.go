@@ -51,3 +51,10 @@ func TestConsoleEgress(t *testing.T) {
 	s := consoleSandbox(t)
 	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/egress.test.js"`))
 }
+
+// TestConsoleEvidence reads a plugin's evidence, and accepts its difference.
+func TestConsoleEvidence(t *testing.T) {
+	s := consoleSandbox(t)
+	s.setenv("TEST_PLUGIN=" + systest.Build(t, "cmd/internal/systest/cli/testdata/journey"))
+	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/evidence.test.js"`))
+}

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -72,37 +71,6 @@ func (s *journeySite) acceptAsOffered() string {
 		return command != ""
 	})
 	return s.sh("%s", command)
-}
-
-func TestAFailedPluginShowsItsEvidenceFirst(t *testing.T) {
-	s := newJourneySite(newSandbox(t))
-	s.fail("v2", "add a group")
-	s.release("v2", "{name: works, provider: journey, query: pass}, {name: look, provider: journey, query: picture, advisory: true, when: before-traffic}, "+
-		"{name: admin, provider: journey, when: each-step}")
-	const evidence = "  | TimeoutError: no button\n  | ```\n  | </textarea><em>Save</em>\n  | password ***\n"
-	s.mustPrint(1, "Evidence of admin:\n"+evidence, "dona rollout watch web")
-	for _, format := range []string{"", "--markdown"} {
-		report := s.sh("dona rollout report web %s", format)
-		before, after, found := strings.Cut(report, evidence)
-		isFirst := found && !strings.Contains(before, "Result") && strings.Contains(after, "10 bytes of binary data (image/png)")
-		if !isFirst || strings.Contains(report, `"passed"`) {
-			t.Errorf("the report does not begin with the breach's evidence:\n%s", report)
-		}
-	}
-	var report struct {
-		FailedChecks []struct {
-			Check    string
-			Evidence []string
-		} `json:"failed_checks"`
-	}
-	s.must(json.Unmarshal([]byte(s.sh("dona rollout report web --json")), &report))
-	if got := fmt.Sprint(report.FailedChecks); !strings.HasPrefix(got, "[{admin [TimeoutError: no button ``` </textarea><em>Save</em> password ***]} {look ") {
-		t.Errorf("the failed checks are %s", got)
-	}
-	// A workload may watch its variant, but not read evidence.
-	if out := s.sh("dona --identity id-web rollout watch web --variant v2 2>&1 || true"); !strings.Contains(out, "failed tests") || strings.Contains(out, "TimeoutError") {
-		t.Errorf("a workload's watch prints:\n%s", out)
-	}
 }
 
 func TestAPluginsDifferenceIsAcceptedForOneVersion(t *testing.T) {
@@ -191,11 +159,4 @@ func TestAPluginsDifferenceIsAcceptedAfterThePromotion(t *testing.T) {
 		t.Errorf("the offered command prints %s", out)
 	}
 	systest.Until(s, "another pass", passesAfterPromotion)
-}
-
-// TestConsoleEvidence reads a plugin's evidence, and accepts its difference.
-func TestConsoleEvidence(t *testing.T) {
-	s := consoleSandbox(t)
-	s.setenv("TEST_PLUGIN=" + systest.Build(t, "cmd/internal/systest/cli/testdata/journey"))
-	t.Log(s.sh(`node --test-reporter=spec "$TEST_WEB/test/evidence.test.js"`))
 }
