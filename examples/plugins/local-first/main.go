@@ -50,7 +50,8 @@ func (localFirst) Compile(ctx context.Context, req *pluginv1.CompileRequest) (*p
 		if utilization == 0 && x.GetCapacity() == 0 {
 			utilization = float64(x.GetActive()) / assumedCapacity
 		}
-		if w := uint64(x.GetWeight()); local[x.GetId()] && utilization >= 0 {
+		if local[x.GetId()] && utilization >= 0 {
+			w := uint64(x.GetWeight())
 			busy, weights = busy+w*uint64(1000*min(utilization, 1)), weights+w
 			hasLocal[x.GetVariant()] = true
 		}
