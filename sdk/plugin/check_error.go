@@ -20,8 +20,8 @@ import (
 
 // CheckError converts the error of a probe's connection or client library to its reply, as the
 // built-in probes do. The result is INCONCLUSIVE if this machine or its name server is at fault, or
-// the probe's URL, SQL syntax or database credentials are. Any other error is a FAILURE, so return
-// the probe's own errors from Check instead. ctx is the context of the check.
+// the probe's URL is invalid. Any other error is a FAILURE, so return the probe's own errors from
+// Check instead. ctx is the context of the check.
 func CheckError(ctx context.Context, err error) *pluginv1.CheckReply {
 	const inconclusive = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE
 	result, class, text := controlplanev1.HealthObservation_RESULT_FAILURE, fault.Class(err), fault.Text(err)
@@ -89,9 +89,6 @@ func classOfStatus(err error) (controlplanev1.ErrorClass, uint32) {
 func isProbeFault(err error) bool {
 	if e, ok := errors.AsType[*url.Error](err); ok && e.Op == "parse" {
 		return true
-	}
-	if e, ok := errors.AsType[sqlError](err); ok {
-		return strings.HasPrefix(e.SQLState(), "28") || e.SQLState() == "42601" // authorization, syntax
 	}
 	e, ok := errors.AsType[grpcError](err)
 	return ok && localDialError.MatchString(e.Error())

@@ -12,6 +12,7 @@ import (
 	"net/url"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -27,6 +28,8 @@ SELECT pg_has_role('pg_read_all_stats', 'USAGE'), CASE
     AND pg_last_wal_replay_lsn() >= pg_last_wal_receive_lsn() THEN 0
   ELSE extract(epoch FROM now() - coalesce(pg_last_xact_replay_timestamp(), pg_postmaster_start_time()))
 END::float8`
+
+const invalidPassword = "28P01" // SQLSTATE
 
 type config struct {
 	MaxSeconds float64 `json:"max_seconds,omitempty" jsonschema:"exclusiveMinimum=0,description=the greatest healthy lag; 30 by default"`
@@ -48,6 +51,9 @@ func (replicaLag) Check(ctx context.Context, req *pluginv1.CheckRequest) (*plugi
 		return nil, err
 	}
 	conn, err := pgx.ConnectConfig(ctx, settings)
+	if rejected, ok := errors.AsType[*pgconn.PgError](err); ok && rejected.Code == invalidPassword {
+		return nil, err // an outdated secret must not eject every server
+	}
 	if err != nil {
 		return plugin.CheckError(ctx, err), nil
 	}
