@@ -20,7 +20,6 @@ import (
 //go:embed plugins/*.go plugins/analysis plugins/probe plugins/strategy plugins/plugintest
 //go:embed plugins/image plugins/internal plugins/lock plugins/restrict plugins/runner plugins/watchdog
 //go:embed internal/backoff internal/childproc internal/planweight internal/plugintrial internal/querylint internal/replay
-//go:embed internal/classify/*.go internal/comparison/*.go internal/judge/*.go internal/shape/*.go internal/shape/*.txt internal/uncaught/*.go proto/state/v1
 //go:embed examples/plugins/order-value/dodona/*.py
 //go:embed examples/plugins/node-http/dodona/*.js examples/plugins/node-http/package.json
 var sources embed.FS

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -63,6 +64,9 @@ func (a *overPlugins) Evaluate(ctx context.Context, provider string, req *plugin
 		return Measurement{}, fmt.Errorf("%w: %w", context.DeadlineExceeded, err)
 	case err != nil:
 		return Measurement{}, err
+	}
+	if m.DroppedDifferences { // accepting the check's other names would hide the dropped failure
+		m.Differences = slices.DeleteFunc(m.Differences, func(name string) bool { return !isBuiltInOnRoute(name) })
 	}
 	return Measurement{
 		Verdict: Verdict(m.Verdict), Value: m.Value, HasValue: m.HasValue, Detail: m.Detail, Evidence: m.Evidence,

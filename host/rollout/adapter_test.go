@@ -3,6 +3,7 @@ package rollout_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -63,5 +64,15 @@ func TestOverPlugins(t *testing.T) {
 	if err != nil || m.Verdict != rollout.Breach || m.Value != 3 || !m.HasValue || m.Detail != "d" || string(m.Evidence) != "e" ||
 		string(m.State) != "s" || m.RetryAfter != 7 || m.Plugin != "p" || m.Version != "1" || m.Digest != "x" {
 		t.Errorf("%+v, %v", m, err)
+	}
+}
+
+func TestDroppedDifferenceLeavesNoOwnOne(t *testing.T) {
+	for dropped, want := range map[bool]string{false: "login,slow,cors:GET /api", true: "cors:GET /api"} {
+		reply := analysis.Measurement{Differences: []string{"login", "slow", "cors:GET /api"}, DroppedDifferences: dropped}
+		m, err := rollout.OverPlugins(fakeFacade{m: reply}, nil).Evaluate(t.Context(), "p", nil)
+		if got := strings.Join(m.Differences, ","); err != nil || got != want {
+			t.Errorf("dropped = %t: got %q and %v, want %q", dropped, got, err, want)
+		}
 	}
 }

@@ -24,11 +24,14 @@ import (
 // latencies. The built-in checks have no own differences, because they do not name every failure.
 func qualify(q *donav1.AnalysisQuery, name string) string {
 	builtInCheck := q.GetProvider() == comparison.Provider || q.GetProvider() == rehearsal.Provider
-	builtInName := classify.NamesPage(name) && comparison.CheckDifference(name) == nil
-	if builtInCheck || builtInName {
+	if builtInCheck || isBuiltInOnRoute(name) {
 		return name
 	}
 	return classify.Own(q.GetName(), name)
+}
+
+func isBuiltInOnRoute(name string) bool {
+	return classify.NamesPage(name) && comparison.CheckDifference(name) == nil
 }
 
 // applyAccepted removes the accepted own differences from a breach. It is a pass if no other is left.

@@ -88,7 +88,8 @@ type Measurement struct {
 	Invalid      bool // the backend rejected the query or its credentials
 	PrivateState bool // State contains a secret and must not be stored
 
-	Differences []string // that a BREACH names; at most 16, of at most 256 bytes each
+	Differences        []string // that a BREACH names; at most 16, of at most 256 bytes each
+	DroppedDifferences bool     // it named more, which were beyond those limits or had a secret
 
 	// Which plugin measured.
 	Plugin  string
@@ -152,7 +153,8 @@ func (f *Facade) Evaluate(ctx context.Context, plugin string, req *pluginv1.Eval
 	m.PrivateState = !bytes.Equal(m.State, who.RedactBytes(m.State))
 	if m.Verdict == breach {
 		m.Differences = differencesOf(reply, who.Redact)
-		if f.host != nil && len(m.Differences) < len(reply.Differences) {
+		m.DroppedDifferences = len(m.Differences) < len(reply.Differences)
+		if f.host != nil && m.DroppedDifferences {
 			f.host.Repaired(id, "differences must be at most 16 printable lines of at most 256 bytes, without a secret; this breach cannot be accepted")
 		}
 	}

@@ -4,12 +4,9 @@ import (
 	"bytes"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin/line"
@@ -147,8 +144,7 @@ func join(why, detail string) string {
 	return line.Of(why+": "+detail, MaxDetail)
 }
 
-// differencesOf drops the names that are beyond the limits, or that contain a secret. Then it keeps
-// only built-in differences, because accepting the other names would hide the dropped failure.
+// differencesOf drops the names that are beyond the limits, or that contain a secret.
 func differencesOf(r *pluginv1.EvaluateReply, redact func(string) string) (names []string) {
 	const maxNames, maxNameLen = 16, 256
 	for _, name := range r.GetDifferences() {
@@ -157,9 +153,6 @@ func differencesOf(r *pluginv1.EvaluateReply, redact func(string) string) (names
 		if valid && len(names) < maxNames {
 			names = append(names, name)
 		}
-	}
-	if len(names) < len(r.GetDifferences()) {
-		return slices.DeleteFunc(names, func(name string) bool { return !classify.NamesPage(name) || comparison.CheckDifference(name) != nil })
 	}
 	return names
 }
