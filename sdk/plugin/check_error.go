@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/url"
 	"regexp"
 	"strings"
 	"syscall"
@@ -19,9 +18,9 @@ import (
 )
 
 // CheckError converts the error of a probe's connection or client library to its reply, as the
-// built-in probes do. The result is INCONCLUSIVE if this machine or its name server is at fault, or
-// the probe's URL is invalid. Any other error is a FAILURE, so return the probe's own errors from
-// Check instead. ctx is the context of the check.
+// built-in probes do. The result is INCONCLUSIVE if this machine or its name server is at fault.
+// Any other error is a FAILURE, so return the probe's own errors from Check instead. ctx is the
+// context of the check.
 func CheckError(ctx context.Context, err error) *pluginv1.CheckReply {
 	const inconclusive = controlplanev1.HealthObservation_RESULT_INCONCLUSIVE
 	result, class, text := controlplanev1.HealthObservation_RESULT_FAILURE, fault.Class(err), fault.Text(err)
@@ -38,7 +37,7 @@ func CheckError(ctx context.Context, err error) *pluginv1.CheckReply {
 		}
 	case ctx.Err() != nil, class == controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT:
 		class, text = controlplanev1.ErrorClass_ERROR_CLASS_TIMEOUT, "request timed out"
-	case fault.Local(err), isProbeFault(err):
+	case fault.Local(err), isLocalGRPCFault(err):
 		result, class, text = inconclusive, controlplanev1.ErrorClass_ERROR_CLASS_UNSPECIFIED, "the probe could not run the check: "+text
 	}
 	return &pluginv1.CheckReply{Result: result, ErrorClass: class, Status: httpStatus, Detail: line.Of(withoutCredentials(text), 512)}
@@ -85,11 +84,8 @@ func classOfStatus(err error) (controlplanev1.ErrorClass, uint32) {
 	return controlplanev1.ErrorClass_ERROR_CLASS_TARGET_STATUS, 0
 }
 
-// isProbeFault reports whether an error would be the same for every target, however healthy.
-func isProbeFault(err error) bool {
-	if e, ok := errors.AsType[*url.Error](err); ok && e.Op == "parse" {
-		return true
-	}
+// isLocalGRPCFault reports whether this machine could not open a gRPC connection.
+func isLocalGRPCFault(err error) bool {
 	e, ok := errors.AsType[grpcError](err)
 	return ok && localDialError.MatchString(e.Error())
 }

@@ -81,7 +81,7 @@ func TestCheckErrorOfClients(t *testing.T) {
 		cancel()
 	}
 	expect("status", statusError(503), "FAILURE.*TARGET_STATUS 503")
-	expect("invalid URL", callHTTP(t.Context(), "127.0.0.1:port"), "INCONCLUSIVE.*invalid port")
+	expect("invalid URL", callHTTP(t.Context(), "127.0.0.1:port"), "FAILURE.*invalid port")
 	expect("no descriptors", callGRPC(t.Context(), closed, grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 		return nil, os.NewSyscallError("socket", syscall.EMFILE)
 	})), "INCONCLUSIVE.*too many open files")
