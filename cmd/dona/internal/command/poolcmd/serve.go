@@ -86,7 +86,7 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 func listFlags(cmd *cobra.Command, o *poolserve.Options) {
 	fl := cmd.Flags()
 	fl.BoolVar(&o.AllowPrivate, "allow-private", false, "allow loopback proxies, and loopback and private targets")
-	fl.DurationVar(&o.ProxyTimeout, "proxy-timeout", 0, "timeout for each of dial, handshake and response headers, also in checks (default: the gateway's)")
+	fl.DurationVar(&o.ProxyTimeout, "proxy-timeout", 0, "timeout for each of dial, handshake and response headers, also in checks (default: the gateway's 5s, 10s and 30s)")
 	fl.StringVar(&o.Protocol, "protocol", "http", "protocol to try first for proxies listed without a scheme: http, https, socks5, socks4 or socks4a")
 	fl.StringVar(&o.ProxyAuth, "proxy-auth", "", "USER:PASSWORD for proxies listed without credentials")
 	fl.StringVar(&o.Template, "template", "", "field order of an ambiguous list, such as user:pass:host:port")
