@@ -16,6 +16,9 @@ import (
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
 
+// lateLogWait lets a plugin log the errors of work that it did not wait for, such as a promise.
+const lateLogWait = 250 * time.Millisecond
+
 // Call starts a plugin and sends it whichever request matches its kind, with the
 // configuration in evaluate.Query. It returns the reply as a host would interpret it,
 // an *EvaluateReply or a *CheckReply, and the plugin's log.
@@ -28,6 +31,9 @@ func Call(ctx context.Context, t Target, evaluate *pluginv1.EvaluateRequest, che
 		return nil, startOutput(err), err
 	}
 	defer func() {
+		if s.process != nil && !t.part {
+			time.Sleep(lateLogWait)
+		}
 		s.close()
 		log, _ = s.output()
 	}()

@@ -230,6 +230,13 @@ func checkConcurrency(ctx context.Context, r *run) error {
 		return broke(do, "after %d calls at concurrency %d, %v", n, atOnce, err)
 	}
 	r.warning = c.results.warning()
+	if c.id.Kind == plugins.KindAnalysis {
+		// An analysis that requires addresses has no result without them.
+		withAddresses := c.evaluateWithAddresses(ctx)
+		if withAddresses == "" || r.warning == "" {
+			r.warning = withAddresses
+		}
+	}
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -87,16 +88,30 @@ func excludedCanary(compile func(*pluginv1.CompileRequest) (strategy.Result, err
 	return ""
 }
 
-// checkNoLateSuccess checks what never answers, and what is not there.
+// checkNoLateSuccess checks an unresponsive endpoint, and then a closed port.
 func checkNoLateSuccess(ctx context.Context, r *run) error {
-	const do = "when ctx expires, return FAILURE with ERROR_CLASS_TIMEOUT or the context error; return SUCCESS only for an observed success"
 	c, err := r.caller(ctx, silent)
 	if err != nil {
 		return err
 	}
+	if _, err := c.checkUnresponsive(ctx, time.Second); err != nil {
+		if !c.hasMinimumTimeout(ctx) {
+			return err
+		}
+		r.warning = fmt.Sprintf("the probe is late with a timeout of 1s, as drivers that count whole seconds are; give its checks a timeout of %v or more", driverTimeout)
+	}
+	if succeedsOnClosedPort(ctx, r) {
+		r.warning = strings.TrimSuffix("the probe reported SUCCESS for a closed port, so it would keep a dead endpoint in service; "+
+			"look for a missing await or an ignored error; "+r.warning, "; ")
+	}
+	return nil
+}
+
+// checkUnresponsive requires a valid response on time, and returns it with the time it took.
+func (c *caller) checkUnresponsive(ctx context.Context, timeout time.Duration) (timedObservation, error) {
+	const do = "when ctx expires, return FAILURE with ERROR_CLASS_TIMEOUT or the context error; return SUCCESS only for an observed success"
 	var bad error
 	// One that only looks late, because the machine is busy, is not late twice.
-	const timeout = time.Second
 	for range 3 {
 		began := time.Now()
 		o, err := probe.New(c).Check(ctx, c.id.Name, c.config, c.endpoint(timeout))
@@ -110,10 +125,39 @@ func checkNoLateSuccess(ctx context.Context, r *run) error {
 		case took > timeout+probe.Slack || err != nil && broken(err):
 			bad = broke("respond within the request timeout plus one second", "unresponsive endpoint, timeout %v: after %v got %v", timeout, took, orNil(err))
 		default:
-			return nil
+			return timedObservation{o, took}, nil
 		}
 	}
-	return bad
+	return timedObservation{}, bad
+}
+
+type timedObservation struct {
+	probe.Observation
+	took time.Duration
+}
+
+// driverTimeout is the shortest timeout of drivers that count whole seconds, such as libpq.
+const driverTimeout = 2 * time.Second
+
+// hasMinimumTimeout reports whether the probe follows timeouts from driverTimeout up. With a long
+// timeout it must wait longer than driverTimeout allows, so no fixed wait satisfies both calls.
+func (c *caller) hasMinimumTimeout(ctx context.Context) bool {
+	const failed = controlplanev1.HealthObservation_RESULT_FAILURE
+	if o, err := c.checkUnresponsive(ctx, driverTimeout); err != nil || o.Result != failed {
+		return false
+	}
+	o, err := c.checkUnresponsive(ctx, 5*time.Second)
+	return err == nil && o.Result == failed && o.took > driverTimeout+probe.Slack
+}
+
+// succeedsOnClosedPort is false if the call fails in any way, because it only decides a warning.
+func succeedsOnClosedPort(ctx context.Context, r *run) bool {
+	c, err := r.caller(ctx, absent)
+	if err != nil {
+		return false
+	}
+	o, _ := probe.New(c).Check(ctx, c.id.Name, c.config, c.endpoint(driverTimeout))
+	return o.Result == controlplanev1.HealthObservation_RESULT_SUCCESS
 }
 
 // checkNoDataNoPass asks when there is nothing to measure.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/dodona-project/dodona/plugins"
+	"github.com/dodona-project/dodona/plugins/analysis"
 	"github.com/dodona-project/dodona/plugins/probe"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -119,6 +120,24 @@ func (c *caller) reason(detail string, err error) func() string {
 		}
 		return line.Of(c.redact(detail), 300)
 	}
+}
+
+// evaluateWithAddresses makes a call as in a rollout, with the suite's server as both versions. It
+// returns a warning if the call has no result.
+func (c *caller) evaluateWithAddresses(ctx context.Context) string {
+	const timeout = 5 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout+slack)
+	defer cancel()
+	req := c.query()
+	req.CanaryAddresses, req.StableAddresses = []string{c.peer}, []string{c.peer}
+	req.StepDuration = durationpb.New(time.Minute)
+	req.Query.TimeoutMs = uint32(timeout / time.Millisecond)
+	m, err := analysis.New(c).Evaluate(ctx, c.id.Name, req)
+	if err == nil && !m.Failed && !m.Invalid {
+		return ""
+	}
+	return fmt.Sprintf(`a call with the addresses of both versions returned no result: %q; the suite's server responds "ok" to every request, `+
+		"so if the plugin requires your service, test it with dona plugin call --address HOST:PORT", c.reason(m.Detail, err)())
 }
 
 // A tally records whether any call returned a result. It is safe for concurrent use.

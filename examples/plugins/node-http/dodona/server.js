@@ -32,6 +32,7 @@ function startLogging() {
   Object.assign(console, { debug, log: info, info, warn, error });
   process.removeAllListeners('warning').on('warning', (warning) => warn(warning.message));
   process.on('uncaughtException', (err) => error('uncaught exception:', err));
+  process.on('unhandledRejection', (err) => error('unhandled promise rejection (is an await missing?):', err));
   process.stderr.on('error', () => {}); // the host has exited
 }
 
