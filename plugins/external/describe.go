@@ -1,8 +1,10 @@
 package external
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -195,8 +197,8 @@ func describe(ctx context.Context, run plugins.Run, file plugins.File, within ti
 	case out.Exit.Code != 0:
 		return nil, fmt.Errorf("--describe exited with %s%s", out.Exit, words)
 	}
-	reply := new(pluginv1.DescribeReply)
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(out.Stdout, reply); err != nil {
+	reply := findDescription(out.Stdout)
+	if reply == nil {
 		first, _, _ := strings.Cut(strings.TrimSpace(string(out.Stdout)), "\n")
 		if first != "" && !strings.HasPrefix(first, "{") {
 			words += fmt.Sprintf("; stdout begins with %.80q, but a plugin may print only to stderr", first)
@@ -204,4 +206,24 @@ func describe(ctx context.Context, run plugins.Run, file plugins.File, within ti
 		return nil, fmt.Errorf("--describe output is not a JSON plugin description%s", words)
 	}
 	return reply, nil
+}
+
+// findDescription returns the description in a file's stdout, or nil. As with the handshake, it
+// skips other lines, because libraries print banners and JSON logs there.
+func findDescription(stdout []byte) *pluginv1.DescribeReply {
+	lenient := protojson.UnmarshalOptions{DiscardUnknown: true}
+	reply := new(pluginv1.DescribeReply)
+	if lenient.Unmarshal(stdout, reply) == nil {
+		return reply
+	}
+	for rest := stdout; len(rest) > 0; _, rest, _ = bytes.Cut(rest, []byte("\n")) {
+		var object json.RawMessage
+		if rest[0] != '{' || json.NewDecoder(bytes.NewReader(rest)).Decode(&object) != nil {
+			continue
+		}
+		if lenient.Unmarshal(object, reply) == nil && reply.GetKind() != pluginv1.Kind_KIND_UNSPECIFIED {
+			return reply
+		}
+	}
+	return nil
 }
