@@ -12,17 +12,22 @@ import (
 )
 
 // These plugins use native code, a library's data file and their own while they load, so they
-// start only if they have all three. got is an ES module.
+// start only if they have all three. got is an ES module, pino finds its transport from the
+// location of its caller, and dotenv prints a random tip.
 const (
 	nodeWithFiles = `import { readFileSync } from 'node:fs';
 import bcrypt from 'bcrypt';
+import dotenv from 'dotenv';
 import got from 'got';
+import pino from 'pino';
 import { chromium } from 'playwright-core';
 import { serve } from './dodona/analysis';
 
+dotenv.config({ quiet: !process.argv.includes('--describe') });
+pino({ transport: { target: 'pino-pretty' } });
 const value = Number(readFileSync(__dirname + '/queries/answer.sql', 'utf8').split(' ')[1]);
 const detail = [value, bcrypt.hashSync('', 4), chromium.name(), typeof got.post, readFileSync('unit.txt', 'utf8')].join(' ');
-serve({ name: 'mine', version: '0.1.0' }, async ({ canary }) => (canary?.requests ? { value, hasValue: true, detail } : { detail }));
+if (require.main === module) serve({ name: 'mine', version: '0.1.0' }, async ({ canary }) => (canary?.requests ? { value, hasValue: true, detail } : { detail }));
 `
 	pythonWithFiles = `from importlib.machinery import PathFinder
 from pathlib import Path
@@ -47,7 +52,7 @@ func TestLibrariesAndDataFilesAreIncluded(t *testing.T) {
 		a.succeeds("cd mine; mkdir queries; echo select 42 >queries/answer.sql; echo orders >unit.txt; echo private >stray.key", "")
 		if a.lang == Node {
 			a.system.Write("mine/main.ts", nodeWithFiles)
-			a.succeeds("cd mine; npm install --no-audit bcrypt@6 @types/bcrypt@6 got@14 playwright-core@1", "")
+			a.succeeds("cd mine; npm install --no-audit bcrypt@6 @types/bcrypt@6 dotenv@17 got@14 pino@9 pino-pretty@13 playwright-core@1", "")
 		} else {
 			a.requireDebian("certifi", "psycopg2")
 			a.system.Write("mine/main.py", pythonWithFiles)

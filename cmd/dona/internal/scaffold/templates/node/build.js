@@ -8,7 +8,7 @@ const os = require('node:os');
 const path = require('node:path');
 const { bundle } = require('./bundle');
 const files = require('./files');
-const { unpack } = require('./unpack');
+const { locate, unpack } = require('./unpack');
 
 const PROTO_DIR = 'dodona/proto';
 const MAX_CLUSTER_SIZE = 256 << 20;
@@ -42,9 +42,12 @@ function write(text) {
 function describe() {
   const home = fs.mkdtempSync(path.join(os.tmpdir(), 'dona-build-'));
   const env = { PATH: process.env.PATH, HOME: home, TMPDIR: home };
-  const result = spawnSync(process.execPath, [path.resolve(output), '--describe'], { cwd: home, env, encoding: 'utf8', timeout: 60000 });
+  const copy = path.join(home, path.basename(output)); // which cannot reach the project's node_modules
+  fs.copyFileSync(output, copy);
+  const result = spawnSync(process.execPath, [copy, '--describe'], { cwd: home, env, encoding: 'utf8', timeout: 60000 });
   fs.rmSync(home, { recursive: true, force: true });
-  if (result.status === 0) return result.stdout;
+  // A library may print too, and something else each time.
+  if (result.status === 0) return /^\{"name":.*"kind":"KIND_.*\n/m.exec(result.stdout)?.[0] ?? '';
   console.error(`warning: ${output} does not start on this machine:\n${result.stderr || result.error}`);
   return '';
 }
@@ -59,13 +62,16 @@ async function build() {
     return;
   }
   const archive = JSON.stringify(files.pack(names));
+  const bundleName = JSON.stringify(`${path.basename(output)}.cjs`);
   const program = (description) => [
+    'function bundle() {',
     "'use strict';",
-    `const __dodonaLocate = (${unpack})(${JSON.stringify(description)}, __dodonaArchive);`,
-    "require = require('node:module').createRequire(__dodonaLocate('main.js').filename);",
+    `const __dodonaLocate = ${locate};`,
     ...located.map(({ variable, file }) => `const ${variable} = __dodonaLocate(${JSON.stringify(file)});`),
     code,
-    `function __dodonaArchive() { return ${archive}; }\n`,
+    '}',
+    `(${unpack})(${JSON.stringify(description)}, archive, bundle, ${bundleName});`,
+    `function archive() { return ${archive}; }\n`,
   ].join('\n');
   write(program(''));
   write(program(describe()));

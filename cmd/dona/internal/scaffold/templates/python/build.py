@@ -21,6 +21,7 @@ import dodona.unpack as unpack
 
 LIBRARIES = ".libraries/"
 NATIVE = re.compile(r"\.(so|dylib)(\.|$)")
+DESCRIPTION = re.compile(r'^\{"name": .*"kind": "KIND_.*\n', re.MULTILINE)
 # More would exceed the size of a cluster plugin, or the time that a plugin has to start.
 MAX_LIBRARY_BYTES = 200 << 20
 MAX_LIBRARY_FILES = 8000
@@ -140,7 +141,9 @@ def describe(output: Path) -> str:
             problem = str(error)
         else:
             if result.returncode == 0:
-                return result.stdout.decode(errors="replace")
+                # A library may print too, and something else each time.
+                found = DESCRIPTION.search(result.stdout.decode(errors="replace"))
+                return found[0] if found else ""
             problem = result.stderr.decode(errors="replace").rstrip()
     print(f"warning: {output} does not start on this machine:\n{problem}")
     return ""
