@@ -101,3 +101,22 @@ func TestErrorsOfRealLibraries(t *testing.T) {
 		}
 	})
 }
+
+func TestPythonReportsAnExitInACall(t *testing.T) {
+	forEachLanguage(t, []string{Python}, func(a *author) {
+		a.create("analysis")
+		a.system.Write("mine/main.py", `import sys
+from dodona.analysis import Plugin, serve
+
+def validate(config):
+    return sys.exit("no such region") if config else {}
+
+plugin = Plugin(name="mine", version="0.1.0", config_schema={"properties": {"region": {}}}, validate=validate)
+serve(plugin, lambda request, call: sys.exit("API_KEY is not set"))
+`)
+		a.succeeds("make -C mine", "built")
+		const call = "dona plugin call mine/bin/mine --timeout 30s"
+		a.fails(call, "dona: .*SystemExit: API_KEY is not set")
+		a.fails(call+` --config '{"region":"mars"}'`, "dona: .*SystemExit: no such region")
+	})
+}

@@ -37,6 +37,21 @@ OPTIONS = [
 ]
 
 
+@contextlib.contextmanager
+def reporting_errors(context: grpc.ServicerContext) -> Iterator[None]:
+    """Fails the RPC with the exception of the plugin's code.
+
+    That includes SystemExit and asyncio's CancelledError, after which gRPC would never reply.
+    """
+    try:
+        yield
+    except BaseException as error:
+        logging.exception("the call failed")
+        # gRPC sends the text in a header, where the escapes of other characters are long.
+        text = f"{type(error).__name__}: {error}"[:MAX_TEXT].encode("ascii", "replace")
+        context.abort(grpc.StatusCode.UNKNOWN, text.decode())
+
+
 class Server:
     """Implements the Lifecycle service, and passes the other calls to the plugin."""
 
@@ -82,7 +97,8 @@ class Server:
     ) -> pb.ConfigureReply:
         self._begin(context)
         config = json_format.MessageToDict(request.config)
-        violations = self._violations(config)
+        with reporting_errors(context):
+            violations = self._violations(config)
         if not violations and not request.validate_only:
             with self._changed:
                 self._instances[request.instance_id] = config
@@ -96,13 +112,8 @@ class Server:
         if config is None:
             return context.abort(grpc.StatusCode.FAILED_PRECONDITION, "unknown instance")
         deadline = time.monotonic() + min(context.time_remaining(), MAX_CALL_SECONDS)
-        try:
+        with reporting_errors(context):
             reply = self._method.handle(request, Call(config, deadline))
-        except Exception as error:
-            logging.exception("the call failed")
-            # gRPC sends the text in a header, where the escapes of other characters are long.
-            text = f"{type(error).__name__}: {error}"[:MAX_TEXT].encode("ascii", "replace")
-            return context.abort(grpc.StatusCode.UNKNOWN, text.decode())
         reply.detail = reply.detail[:MAX_TEXT]
         return reply
 
