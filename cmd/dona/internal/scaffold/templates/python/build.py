@@ -145,6 +145,7 @@ def describe(output: Path) -> str:
                 found = DESCRIPTION.search(result.stdout.decode(errors="replace"))
                 return found[0] if found else ""
             problem = result.stderr.decode(errors="replace").rstrip()
+    problem += libraries.find_missing(problem)
     print(f"warning: {output} does not start on this machine:\n{problem}")
     return ""
 

@@ -5,6 +5,7 @@ import importlib.util
 import marshal
 import os
 import re
+import subprocess
 import sys
 import warnings
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Optional
 
 PYTHON = f"python{sys.version_info.major}.{sys.version_info.minor}"
 DEVELOPMENT_EXTRA = re.compile(r"""extra\s*==\s*['"](all|dev|doc|lint|test|typ)""")
+MISSING_MODULE = re.compile(r"^ModuleNotFoundError: No module named '([\w.]+)'", re.MULTILINE)
 
 
 def environment() -> Optional[Path]:
@@ -86,3 +88,29 @@ def of_system(imports: set[str]) -> list[str]:
     """Returns the imported modules that are installed beside the standard library."""
     specs = {name: importlib.util.find_spec(name) for name in imports - {"__main__"}}
     return sorted(name for name, spec in specs.items() if spec and "-packages/" in str(spec.origin))
+
+
+def find_missing(error: str) -> str:
+    """Returns advice if a start failed because of a missing module.
+
+    If the active conda environment has the module, its Python replaces this process and builds.
+    """
+    missing = MISSING_MODULE.search(error)
+    if missing is None:
+        return ""
+    module = missing[1]
+    advice = (
+        f"\ninstall the library of {module} in .venv, or select a Python that has it: "
+        "make PYTHON=/path/to/bin/python"
+    )
+    conda = os.environ.pop("DONA_FALLBACK_PREFIX", "")
+    python = os.path.join(conda, "bin", "python")
+    if not conda or not os.access(python, os.X_OK):
+        return advice
+    trial = subprocess.run([python, "-BEsc", f"import dodona, {module}"], capture_output=True)
+    if trial.returncode != 0:
+        packages = f"grpcio, protobuf, cryptography and {module}"
+        return f"{advice}\nto use the conda environment {conda}, install {packages} in it"
+    print(f"{sys.executable} lacks {module}, so every host requires the conda environment {conda}")
+    sys.stdout.flush()
+    os.execv(python, [python, "-BEs", "-m", "dodona.build", *sys.argv[1:]])
