@@ -24,8 +24,12 @@ type report struct {
 func (s Style) RolloutReport(d *donav1.RolloutDetail, failed ...FailedCheck) []string {
 	r := newReport(d, Clean)
 	out := append([]string{s.paint(stateColor(d.GetStatus().GetState()), r.title)}, r.facts...)
+	// In a pipe, a script's output ends the report, because callers cut the report at its heading.
+	isLast := func(f FailedCheck) bool { return s.Width == 0 && f.IsScript() }
 	for _, f := range failed {
-		out = append(out, f.outputBlock()...)
+		if !isLast(f) {
+			out = append(out, f.outputBlock()...)
+		}
 	}
 	for _, t := range r.tables {
 		out = append(append(out, ""), t.lines(s)...)
@@ -34,6 +38,9 @@ func (s Style) RolloutReport(d *donav1.RolloutDetail, failed ...FailedCheck) []s
 		out = slices.Concat(out, []string{""}, advice)
 	}
 	for _, f := range failed {
+		if isLast(f) {
+			out = append(out, f.outputBlock()...)
+		}
 		out = append(out, f.advice(Clean)...)
 	}
 	return out
