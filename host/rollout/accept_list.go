@@ -55,7 +55,8 @@ func (c *Controller) carryAccepted(tx store.ReadTx, r *statev1.Rollout, before *
 }
 
 // inherited returns what was accepted for the variants that a canary supersedes. Their accept lists
-// are not included, because a later commit has its own. Nor are the failures of the user's checks.
+// are not included, because a later commit has its own. Nor are the failures of the user's
+// checks, unless they have the name of a built-in symptom.
 func (c *Controller) inherited(tx store.ReadTx, spec *donav1.StartRolloutRequest, previous *statev1.Rollout) (all []string, _ error) {
 	superseded, err := c.variants.WaitingBefore(tx, spec.Service, spec.CanaryVariant)
 	if err != nil {
@@ -75,7 +76,7 @@ func (c *Controller) inherited(tx store.ReadTx, spec *donav1.StartRolloutRequest
 		if err != nil {
 			return nil, err
 		}
-		all = rollouts.Union(all, classify.WithoutOwn(accepted))
+		all = rollouts.Union(all, slices.DeleteFunc(slices.Clone(accepted), lacksSymptom))
 	}
 	return all[:min(len(all), comparison.MaxAccepted)], nil
 }

@@ -76,9 +76,33 @@ func addOwnAccepted(tx store.ReadTx, req *pluginv1.EvaluateRequest) error {
 	return err
 }
 
-// allowsRetry reports whether the accepted differences cover all that a rollback found. An own
-// difference such as "slow" is also covered by that symptom, which its plugin sees as accepted.
+// symptomOf returns a built-in difference, or the name in an own one if that is a built-in symptom.
+// Otherwise it returns "".
+func symptomOf(difference string) string {
+	name := classify.OwnName(difference)
+	switch {
+	case name == "":
+		return difference
+	case comparison.CheckDifference(name) == nil:
+		return name
+	}
+	return ""
+}
+
+func lacksSymptom(difference string) bool { return symptomOf(difference) == "" }
+
+// allowsRetry reports whether the accepted differences cover all that a rollback found, or all of
+// its symptoms. An own difference such as "slow" is also covered by that symptom, which its plugin
+// sees as accepted. The plugin may then pass, whatever else it has named.
 func allowsRetry(accepted, found []string) bool {
+	var symptoms []string
+	for _, difference := range found {
+		if symptom := symptomOf(difference); symptom != "" {
+			symptoms = append(symptoms, symptom)
+		}
+	}
 	isOpen := func(name string) bool { return !classify.Covers(accepted, classify.OwnName(name)) }
-	return len(found) > 0 && !slices.ContainsFunc(classify.Uncovered(accepted, found), isOpen)
+	coversAll := len(found) > 0 && !slices.ContainsFunc(classify.Uncovered(accepted, found), isOpen)
+	coversSymptoms := len(symptoms) > 0 && len(classify.Uncovered(accepted, symptoms)) == 0
+	return coversAll || coversSymptoms
 }

@@ -101,6 +101,9 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 		st.SecondsLeft = uint32(in.TimeToPromotion().Seconds())
 	}
 	st.Difference = cmp.Or(differencesOf(r)...)
+	if s.Phase == RolledBack { // scripts compare it with a symptom, and Differences has the name to accept
+		st.Difference = cmp.Or(symptomOf(st.Difference), st.Difference)
+	}
 	if err := describeAccepted(tx, r, st); err != nil {
 		return nil, err
 	}

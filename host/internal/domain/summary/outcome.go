@@ -252,6 +252,8 @@ func (in *Input) describeRollback() string {
 		outcome = variant + " was stopped before its first visitor"
 	}
 	difference := cmp.Or(in.Status.Difference, cmp.Or(in.Status.Differences...))
+	isItsOwn := func(name string) bool { return classify.OwnName(name) == difference }
+	isOwn := classify.IsOwn(difference) || slices.ContainsFunc(slices.Concat(in.Status.Differences, in.Status.Accepted), isItsOwn)
 	symptom, route := splitDifference(difference)
 	rehearsed := breached >= 0 && in.Status.Analysis[breached].Provider == rehearsal.Provider
 	lostContent := symptom == classify.Empty.String() || r.LostContent
@@ -262,7 +264,7 @@ func (in *Input) describeRollback() string {
 		return outcome + ", because it failed the rehearsal"
 	case rehearsed && lostContent:
 		return outcome + ", because " + route + " has lost its content"
-	case difference != "" && !classify.IsOwn(difference):
+	case difference != "" && !isOwn:
 		return outcome + ", because " + clause(route, verbOf(symptom).past)
 	case breached >= 0 && in.Status.Analysis[breached].Provider == verdict.Provider:
 		return outcome + ", because its requests exceeded a limit"

@@ -58,7 +58,7 @@ func AcceptedOwn(tx store.ReadTx, service, variant string) ([]string, error) {
 	accepted, err := AcceptedFor(tx, service, variant)
 	switch variant {
 	case r.GetSpec().GetCanaryVariant():
-		accepted = Union(accepted, r.Accepted)
+		accepted = Union(accepted, r.Inherited, r.Accepted)
 	case r.GetSpec().GetStableVariant():
 		accepted = Union(accepted, r.StableAccepted)
 	}

@@ -43,7 +43,8 @@ With inspect, there are also exposed, shape, which can name one field as in
 method, and one that ends in /** is a prefix.
 
 A failure that your own check has named is check:CHECK:NAME. The check passes while
-every failure that it names is accepted. No other variant inherits that.
+every failure that it names is accepted. A superseding variant inherits that only
+if NAME is a built-in symptom.
 
 The difference "migration" declares that the previous version must get no requests
 after the promotion to find out whether it does better.`,
@@ -90,11 +91,11 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 	}
 	accepted := request.Differences
 	if len(accepted) == 0 && rollout.GetDifference() != "" {
-		accepted = []string{rollout.GetDifference()}
-		for _, own := range classify.OnlyOwn(rollout.GetAccepted()) {
-			if own != rollout.GetDifference() {
-				accepted = append(accepted, own)
-			}
+		first := rollout.GetDifference()
+		accepted = classify.OnlyOwn(rollout.GetAccepted())
+		isFirst := func(own string) bool { return own == first || classify.OwnName(own) == first }
+		if !slices.ContainsFunc(accepted, isFirst) {
+			accepted = slices.Insert(accepted, 0, first)
 		}
 	}
 	warnAboutAccepted(a, variant, accepted, rollout)
