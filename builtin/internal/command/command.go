@@ -225,9 +225,13 @@ func (c Command) run(ctx context.Context, values map[string]string, out *output)
 			return Result{}, err
 		}
 	}
+	variables := runner.Environment(private, "info", env)
+	if _, explicit := env[nodeCA]; !explicit && setsNodeCA(program) {
+		variables = slices.DeleteFunc(variables, func(entry string) bool { return strings.HasPrefix(entry, nodeCA+"=") })
+	}
 	for {
 		cmd := exec.Command(path, args...)
-		cmd.Args[0], cmd.Dir, cmd.Env = c.Program, private, runner.Environment(private, "info", env)
+		cmd.Args[0], cmd.Dir, cmd.Env = c.Program, private, variables
 		cmd.ExtraFiles = []*os.File{program}
 		// A concurrent fork briefly keeps a fresh copy open for writing.
 		if result, err := c.execute(ctx, cmd, out); !errors.Is(err, syscall.ETXTBSY) {
@@ -235,6 +239,18 @@ func (c Command) run(ctx context.Context, values map[string]string, out *output)
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
+}
+
+// nodeCA is derived from SSL_CERT_FILE.
+const nodeCA = "NODE_EXTRA_CA_CERTS"
+
+// setsNodeCA reports whether a script that starts Node.js mentions nodeCA. It may set that only as
+// a default, which the derived value would replace.
+func setsNodeCA(program io.ReaderAt) bool {
+	head := make([]byte, 64<<10)
+	n, _ := program.ReadAt(head, 0) // it may be shorter
+	text := string(head[:n])
+	return strings.HasPrefix(text, "#!") && strings.Contains(text, nodeCA) && !nodeScript.MatchString(text)
 }
 
 var nodeScript = regexp.MustCompile(`^#!.*[/ ]node(js)?\s`)
