@@ -88,6 +88,9 @@ func run(t *testing.T, files []string, released, tested, source string) {
 			env.Setenv("PATH", tested+string(os.PathListSeparator)+env.Getenv("PATH"))
 			env.Setenv("RELEASED", released)
 			env.Setenv("SOURCE", source)
+			// npm requires the user's registry settings and cache.
+			env.Setenv("USER_HOME", os.Getenv("HOME"))
+			env.Setenv("NODE_EXTRA_CA_CERTS", os.Getenv("NODE_EXTRA_CA_CERTS"))
 			return nil
 		},
 	})
