@@ -1,6 +1,7 @@
 'use strict';
 // Selects the files that a plugin contains besides its bundle. Paths are relative to the project.
 
+const { spawnSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
 const zlib = require('node:zlib');
@@ -20,18 +21,51 @@ function walk(dir, skip) {
 
 exports.ofPackage = (dir) => walk(dir, (entry) => entry === 'node_modules').filter((name) => !BUILD_FILES.test(name));
 
+// plainSource returns a file without its comments, and without the quotes of most keys.
+function plainSource(name) {
+  const source = fs.readFileSync(name, 'utf8');
+  const loader = /\.[cm]?([jt]sx?)$/.exec(name)?.[1];
+  return loader ? require('esbuild').transformSync(source, { loader, minifySyntax: true, charset: 'utf8' }).code : '';
+}
+
+// ignoredByGit returns no names outside a repository, or if it ignores the whole plugin.
+function ignoredByGit(names) {
+  const input = ['main.ts', ...names].join('\0');
+  const listed = spawnSync('git', ['check-ignore', '-z', '--stdin'], { input, encoding: 'utf8' }).stdout ?? '';
+  const ignored = listed.split('\0');
+  return ignored.includes('main.ts') ? [] : ignored;
+}
+
+// withoutPrivate drops the files that belong to this machine, although the sources name them.
+function withoutPrivate(names) {
+  const ignored = ignoredByGit(names);
+  function objection(name) {
+    if (ignored.includes(name)) return 'git ignores';
+    try {
+      return /-----BEGIN [A-Z ]*PRIVATE KEY/.test(fs.readFileSync(name, 'latin1')) ? 'has a private key' : '';
+    } catch {
+      return 'is not readable';
+    }
+  }
+  return names.filter((name) => {
+    const reason = objection(name);
+    if (reason) console.log(`not included: ${name}, which ${reason}`);
+    return !reason;
+  });
+}
+
 // namedData returns the project's files that a relative path in the sources names, or whose
 // directory it names. Other files may be secrets, or change between builds.
 exports.namedData = (sources, outputDir) => {
   const strings = sources.flatMap((name) => {
-    const text = fs.readFileSync(name, 'utf8').replace(/\b(from|import|require\()\s*(['"]).*?\2/g, '');
+    const text = plainSource(name).replace(/\b(from|import|require\()\s*(['"]).*?\2/g, '');
     return [...text.matchAll(/(['"`])([^'"`\n]*)\1/g)].map((found) => found[2]);
   });
   // A string with a leading slash may be appended to __dirname.
   const isElsewhere = (string) => string.includes('://') || (string.startsWith('/') && !fs.existsSync(string.split('/')[1]));
   const words = new Set(strings.filter((string) => !isElsewhere(string)).flatMap((string) => string.split('/')));
   const skip = (entry, name) => entry.startsWith('.') || ['node_modules', 'dodona', outputDir].includes(name);
-  return walk('.', skip).filter((name) => name.split('/').some((part) => words.has(part)));
+  return withoutPrivate(walk('.', skip).filter((name) => name.split('/').some((part) => words.has(part))));
 };
 
 // installed returns the directory from which a package is loaded for the one in dir, if any.

@@ -13,8 +13,9 @@ import sys
 import tempfile
 import traceback
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Optional
 
 import dodona.libraries as libraries
 import dodona.unpack as unpack
@@ -22,6 +23,8 @@ import dodona.unpack as unpack
 LIBRARIES = ".libraries/"
 NATIVE = re.compile(r"\.(so|dylib)(\.|$)")
 DESCRIPTION = re.compile(r'^\{"name": .*"kind": "KIND_.*\n', re.MULTILINE)
+PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY")
+PROTOCOL_IMPORTS = {"grpc", "google", "cryptography"}
 # More would exceed the size of a cluster plugin, or the time that a plugin has to start.
 MAX_LIBRARY_BYTES = 200 << 20
 MAX_LIBRARY_FILES = 8000
@@ -82,24 +85,76 @@ def is_elsewhere(path: str) -> bool:
     return "://" in path or (path.startswith("/") and not os.path.exists(path.split("/")[1]))
 
 
+def never_paths(node: ast.AST) -> Sequence[Optional[ast.AST]]:
+    """Returns the children of a node that are docstrings, keys or compared values."""
+    if isinstance(node, ast.Expr):
+        return [node.value]
+    if isinstance(node, ast.Subscript):
+        return [node.slice]
+    if isinstance(node, ast.Dict):
+        return node.keys
+    if isinstance(node, ast.Compare):
+        return [node.left, *node.comparators]
+    if isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "get":
+        return node.args[:1]
+    return []
+
+
 def scan(sources: dict[str, bytes]) -> tuple[set[str], set[str]]:
-    """Returns the modules that the sources import, and the parts of their relative paths."""
-    imports: set[str] = set()
-    words: set[str] = set()
+    """Returns the modules that main.py imports, also through the author's other modules, and the
+    parts of their relative paths. Tests and other scripts do not count."""
     for name, source in sources.items():
         try:
             compile(source, name, "exec")
         except SyntaxError as error:
             sys.exit("".join(traceback.format_exception_only(type(error), error)).rstrip())
-        for node in ast.walk(ast.parse(source)):
-            if isinstance(node, ast.Import):
-                imports.update(alias.name for alias in node.names)
-            elif isinstance(node, ast.ImportFrom) and node.level == 0:
-                imports.add(node.module or "")
-            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-                if not name.startswith("dodona/") and not is_elsewhere(node.value):
-                    words.update(node.value.split("/"))
+    imports: set[str] = set()
+    words: set[str] = set()
+    unread = {name: libraries.module_name(Path(name).parts[0]) for name in sources}
+    used = {"main"}
+    while names := [name for name, module in unread.items() if module in used - {"dodona"}]:
+        for name in names:
+            del unread[name]
+            nodes = list(ast.walk(ast.parse(sources[name])))
+            skipped = {child for node in nodes for child in never_paths(node)}
+            for node in nodes:
+                if isinstance(node, ast.Import):
+                    imports.update(alias.name for alias in node.names)
+                elif isinstance(node, ast.ImportFrom) and node.level == 0:
+                    imports.add(node.module or "")
+                elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+                    if node not in skipped and not is_elsewhere(node.value):
+                        words.update(node.value.split("/"))
+        used = set(map(libraries.module_name, imports | words))  # a string can name a module
     return set(map(libraries.module_name, imports)), words
+
+
+def ignored_by_git(paths: list[Path]) -> set[Path]:
+    """Returns none outside a repository, or if it ignores the whole plugin."""
+    names = b"\0".join(map(os.fsencode, [Path("main.py"), *paths]))
+    try:
+        command = ["git", "check-ignore", "-z", "--stdin"]
+        listed = subprocess.run(command, input=names, capture_output=True).stdout
+    except OSError:
+        return set()
+    ignored = {Path(os.fsdecode(name)) for name in listed.split(b"\0")}
+    return set() if Path("main.py") in ignored else ignored
+
+
+def without_private(paths: list[Path]) -> list[Path]:
+    """Drops the files that belong to this machine, although the sources name them."""
+    ignored = ignored_by_git(paths)
+    kept = []
+    for path in paths:
+        if path in ignored:
+            print(f"not included: {path}, which git ignores")
+        elif not os.access(path, os.R_OK):
+            print(f"not included: {path}, which is not readable")
+        elif PRIVATE_KEY.search(path.read_bytes()):
+            print(f"not included: {path}, which has a private key")
+        else:
+            kept.append(path)
+    return kept
 
 
 def add_libraries(archive: Archive, imports: set[str]) -> set[str]:
@@ -107,6 +162,8 @@ def add_libraries(archive: Archive, imports: set[str]) -> set[str]:
     venv = libraries.environment()
     if venv is None:
         return set()
+    if sys.prefix != sys.base_prefix:  # otherwise the system's Python has them
+        imports = imports | PROTOCOL_IMPORTS
     paths = libraries.required(libraries.site_packages(venv), imports)
     if not paths:
         return set()
@@ -122,6 +179,7 @@ def add_libraries(archive: Archive, imports: set[str]) -> set[str]:
     archive.settings["UNPACK"] = True
     if sys.prefix != sys.base_prefix:
         archive.interpreter = os.path.join(sys.base_prefix, "bin", libraries.PYTHON)
+        archive.settings["SITE_PACKAGES"] = str(libraries.site_packages(venv))
     modules = imports & {libraries.module_name(Path(name).parts[0]) for name in paths}
     print(f"libraries from {venv}: {', '.join(sorted(modules))}")
     if any(NATIVE.search(name) for name in paths):
@@ -163,7 +221,8 @@ def build(output: Path, interpreter: str) -> None:
 
     # A file that the sources do not name may be a secret, or change between builds.
     own = [path for path in paths if path.parts[0] not in ("dodona", output.parts[0])]
-    data = [path for path in own if path.suffix != ".py" and words.intersection(path.parts)]
+    named = [path for path in own if path.suffix != ".py" and words.intersection(path.parts)]
+    data = without_private(named)
     for path in data:
         archive.add(path.as_posix(), path)
     if data:
@@ -171,7 +230,7 @@ def build(output: Path, interpreter: str) -> None:
         print(f"data files: {', '.join(map(str, data))}")
 
     included = set() if interpreter else add_libraries(archive, imports)
-    if others := libraries.of_system(imports - included - {"grpc", "google", "cryptography"}):
+    if others := libraries.of_system(imports - included - PROTOCOL_IMPORTS):
         print(f"libraries that every host requires: {', '.join(others)}")
     path_text = archive.interpreter
     if not os.path.isabs(path_text) or len(path_text.split()) > 1:

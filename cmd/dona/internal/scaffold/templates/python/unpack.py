@@ -9,6 +9,7 @@ import zipfile
 UNPACK = False
 DESCRIPTION = ""
 NATIVE_PLATFORM = ""
+SITE_PACKAGES = ""  # of the virtual environment that ran the build
 
 
 def platform() -> str:
@@ -17,7 +18,7 @@ def platform() -> str:
     return f"Python {version} on {sys.platform}-{os.uname().machine}"
 
 
-def unpack(path: str) -> None:
+def unpack(path: str, with_libraries: bool) -> None:
     """Writes the files into TMPDIR, which the host removes, and enters their directory."""
     import atexit
     import shutil
@@ -32,21 +33,31 @@ def unpack(path: str) -> None:
             if entry.external_attr >> 16 & 0o100:
                 os.chmod(file, 0o700)
     os.chdir(root)
-    libraries = os.path.join(root, ".libraries")
     sys.path[0] = root
+    included = os.path.join(root, ".libraries") if with_libraries else ""
+    # A host that has the environment also has its editable packages, and those loaded by name.
+    directories = [each for each in (included, SITE_PACKAGES) if os.path.isdir(each)]
     # As in a virtual environment, they follow the standard library and precede the system's.
     system = [i for i, entry in enumerate(sys.path) if entry.endswith("-packages")]
-    sys.path.insert(min(system, default=len(sys.path)), libraries)
-    site.addsitedir(libraries)
+    first = min(system, default=len(sys.path))
+    sys.path[first:first] = directories
+    for directory in directories:
+        site.addsitedir(directory)
 
 
 if __name__ == "__main__":
-    if NATIVE_PLATFORM not in ("", platform()):
-        sys.exit(f"this plugin has native code for {NATIVE_PLATFORM}, but this is {platform()}")
+    # On another platform, the plugin uses the host's libraries.
+    fits = NATIVE_PLATFORM in ("", platform())
     # Unpacking and importing can be slow, and --describe has only 2 s.
-    if DESCRIPTION and sys.argv[1:] == ["--describe"]:
+    if fits and DESCRIPTION and sys.argv[1:] == ["--describe"]:
         sys.stdout.write(DESCRIPTION)
         sys.exit()
     if UNPACK:
-        unpack(os.path.dirname(__file__))
-    runpy.run_module("main", run_name="__main__")
+        unpack(os.path.dirname(__file__), with_libraries=fits)
+    try:
+        runpy.run_module("main", run_name="__main__")
+    except ImportError as error:
+        if fits:
+            raise
+        problem = f"this plugin has native code for {NATIVE_PLATFORM}, but this is {platform()}"
+        sys.exit(f"{problem}: {error}")
