@@ -61,6 +61,8 @@ func TestWebsiteBrowser(t *testing.T) {
 	// The host's own unit cannot run a browser.
 	awaitReport("run dona setup SERVICE --browser")
 	m.sh(t, "dona setup web --browser")
+	// Setup tries a browser of its own, whose unit is named after root's user ID.
+	m.await(t, "none", "sh", "-c", `grep -qs 'dona-browser@.*-0\.service' /proc/[0-9]*/cgroup || echo none`)
 	awaitBrowser()
 	m.fails(t, inBrowser+`inside cat /var/lib/dona/dona.yaml || inside ls /etc/dona/ || inside bash -c ': </dev/tcp/127.0.0.1/7600'`,
 		"No such file", "Permission denied", "Connection refused")
