@@ -100,7 +100,7 @@ func checkNoLateSuccess(ctx context.Context, r *run) error {
 		}
 		r.warning = fmt.Sprintf("the probe is late with a timeout of 1s, as drivers that count whole seconds are; give its checks a timeout of %v or more", driverTimeout)
 	}
-	if succeedsOnClosedPort(ctx, r) {
+	if succeedsOnClosedPort(ctx, c.session) {
 		r.warning = strings.TrimSuffix("the probe reported SUCCESS for a closed port, so it would keep a dead endpoint in service; "+
 			"look for a missing await or an ignored error; "+r.warning, "; ")
 	}
@@ -151,8 +151,12 @@ func (c *caller) hasMinimumTimeout(ctx context.Context) bool {
 }
 
 // succeedsOnClosedPort is false if the call fails in any way, because it only decides a warning.
-func succeedsOnClosedPort(ctx context.Context, r *run) bool {
-	c, err := r.caller(ctx, absent)
+func succeedsOnClosedPort(ctx context.Context, s *session) bool {
+	closed, err := absent()
+	if err != nil {
+		return false
+	}
+	c, err := s.caller(s.target.config, closed)
 	if err != nil {
 		return false
 	}
