@@ -44,8 +44,8 @@ func TestActiveCondaEnvironment(t *testing.T) {
 		a.system.Write("mine/main.py", "import prices\n"+string(a.read("mine/main.py")))
 		a.succeeds("CONDA_PREFIX= make -C mine", "(?s)No module named 'prices'.*make PYTHON=")
 		a.succeeds(base, "(?s)No module named 'prices'.*install grpcio, protobuf, cryptography and prices.*runs with /usr/bin/python3")
-		a.succeeds(full+" PYTHON=/usr/bin/python3", "(?s)No module named 'prices'.*runs with /usr/bin/python3")
-		a.succeeds(full, "(?s)every host requires: prices.*runs with .*/full/bin/python")
+		a.succeeds(full, `(?s)run: make PYTHON=\S*/full/bin/python\n.*runs with /usr/bin/python3`)
+		a.succeeds(full+" PYTHON=$PWD/full/bin/python", "(?s)every host requires: prices.*runs with .*/full/bin/python")
 		a.succeeds("mine/bin/mine --describe", `"mine"`)
 	})
 }

@@ -91,10 +91,7 @@ def of_system(imports: set[str]) -> list[str]:
 
 
 def find_missing(error: str) -> str:
-    """Returns advice if a start failed because of a missing module.
-
-    If the active conda environment has the module, its Python replaces this process and builds.
-    """
+    """Returns advice if a start failed because of a missing module."""
     missing = MISSING_MODULE.search(error)
     if missing is None:
         return ""
@@ -103,7 +100,7 @@ def find_missing(error: str) -> str:
         f"\ninstall the library of {module} in .venv, or select a Python that has it: "
         "make PYTHON=/path/to/bin/python"
     )
-    conda = os.environ.pop("DONA_FALLBACK_PREFIX", "")
+    conda = os.environ.get("CONDA_PREFIX", "")
     python = os.path.join(conda, "bin", "python")
     if not conda or not os.access(python, os.X_OK):
         return advice
@@ -111,6 +108,4 @@ def find_missing(error: str) -> str:
     if trial.returncode != 0:
         packages = f"grpcio, protobuf, cryptography and {module}"
         return f"{advice}\nto use the conda environment {conda}, install {packages} in it"
-    print(f"{sys.executable} lacks {module}, so every host requires the conda environment {conda}")
-    sys.stdout.flush()
-    os.execv(python, [python, "-BEs", "-m", "dodona.build", *sys.argv[1:]])
+    return f"\nthe active conda environment has {module}; to use it, run: make PYTHON={python}"
