@@ -180,7 +180,7 @@ func testDowngradeWithRegions(t *testing.T, released version) {
 
 	b.switchTo(current)
 	for _, service := range b.services {
-		b.awaitWatchers(service, 1)
+		b.eu.await(service, "v1-eu") // the host may delay its first snapshot while endpoints register again
 		b.eu.expect(service, "v1-eu")
 	}
 }
