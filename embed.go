@@ -20,6 +20,7 @@ import (
 //go:embed plugins/*.go plugins/analysis plugins/probe plugins/strategy plugins/plugintest
 //go:embed plugins/image plugins/internal plugins/lock plugins/restrict plugins/runner plugins/watchdog
 //go:embed internal/backoff internal/childproc internal/planweight internal/plugintrial internal/querylint internal/replay
+//go:embed internal/socketdir
 //go:embed examples/plugins/order-value/dodona/*.py
 //go:embed examples/plugins/node-http/dodona/*.js examples/plugins/node-http/package.json
 var sources embed.FS

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -15,17 +14,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/dodona-project/dodona/internal/socketdir"
 	"github.com/dodona-project/dodona/plugins/image"
 	"github.com/dodona-project/dodona/plugins/runner"
 )
 
 // maxSocketPath is the longest path of a unix socket, in bytes.
-var maxSocketPath = func() int {
-	if runtime.GOOS == "linux" {
-		return 107
-	}
-	return 103
-}()
+var maxSocketPath = socketdir.MaxPath()
 
 // runDirOverhead is the most that is added to RunDir for a socket:
 // /hPPPPPxx/gNNNNN/plugin-dirRRRRRRRRRR/pluginRRRRRRRRRR

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/dodona-project/dodona/internal/socketdir"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/internal/lastoutput"
 	"github.com/dodona-project/dodona/plugins/internal/mtls"
@@ -167,7 +168,7 @@ func dialOptions() []grpc.DialOption {
 // spawn starts the process as the host does: its own group and directories,
 // nothing of this environment, mutual TLS, and a pipe that tells it when we go.
 func (s *session) spawn(ctx context.Context) error {
-	dir, err := os.MkdirTemp("", "pt")
+	dir, err := socketdir.Make("pt", len("/plugin-dirRRRRRRRRRR/pluginRRRRRRRRRR")) // go-plugin names both
 	if err != nil {
 		return err
 	}

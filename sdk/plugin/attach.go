@@ -12,6 +12,7 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 	"google.golang.org/grpc"
 
+	"github.com/dodona-project/dodona/internal/socketdir"
 	"github.com/dodona-project/dodona/sdk/plugin/wire"
 )
 
@@ -20,7 +21,7 @@ import (
 // process belongs to whoever started it, such as a debugger. There is no TLS: the
 // socket lies in a directory that only this user can enter.
 func serveAttached(p *Plugin, config *configurer, out io.Writer) int {
-	dir, err := os.MkdirTemp("", "dona-attach")
+	dir, err := socketdir.Make("dona-attach", len("/pluginRRRRRRRRRR")) // go-plugin names the socket
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

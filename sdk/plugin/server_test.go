@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -38,6 +39,19 @@ func TestAttach(t *testing.T) {
 		os.Exit(serve(Analysis("attached", "1.2.3", silent), []string{"--attach"}))
 	}
 	tmp := t.TempDir()
+	attach(t, tmp, tmp)
+}
+
+func TestAttachWithLongTemporaryDirectory(t *testing.T) {
+	long := filepath.Join(t.TempDir(), strings.Repeat("x", 100))
+	if err := os.Mkdir(long, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	attach(t, long, "/tmp/dona-attach")
+}
+
+// attach runs the plugin of TestAttach with tmp as its TMPDIR, and expects a socket with that prefix.
+func attach(t *testing.T, tmp, prefix string) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestAttach$")
 	// What a shell with a host's variables in it would pass on is no matter.
 	cmd.Env = append(os.Environ(), "TEST_ATTACH=1", "TMPDIR="+tmp, "PLUGIN_CLIENT_CERT=nonsense")
@@ -56,7 +70,7 @@ func TestAttach(t *testing.T) {
 	for socket == "" && lines.Scan() {
 		_, socket, _ = strings.Cut(lines.Text(), "dona-host --dev --attach analysis/attached=")
 	}
-	if !strings.HasPrefix(socket, tmp) {
+	if !strings.HasPrefix(socket, prefix) {
 		t.Fatalf("the socket is %q", socket)
 	}
 	conn, err := grpc.NewClient("unix:"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -82,5 +96,8 @@ func TestAttach(t *testing.T) {
 	}
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
+	}
+	if _, err := os.Stat(filepath.Dir(socket)); err == nil {
+		t.Errorf("the directory of %s remains", socket)
 	}
 }
