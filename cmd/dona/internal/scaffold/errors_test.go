@@ -115,8 +115,9 @@ plugin = Plugin(name="mine", version="0.1.0", config_schema={"properties": {"reg
 serve(plugin, lambda request, call: sys.exit("API_KEY is not set"))
 `)
 		a.succeeds("make -C mine", "built")
-		const call = "dona plugin call mine/bin/mine --timeout 30s"
-		a.fails(call, "dona: .*SystemExit: API_KEY is not set")
-		a.fails(call+` --config '{"region":"mars"}'`, "dona: .*SystemExit: no such region")
+		const call = "dona plugin call mine/bin/mine --timeout 5s"
+		// The missed deadline is what makes a host restart a plugin that has tried to exit.
+		a.fails(call, `(?s)SystemExit: API_KEY is not set.*dona: .*DeadlineExceeded`)
+		a.fails(call+` --config '{"region":"mars"}'`, "SystemExit: no such region")
 	})
 }

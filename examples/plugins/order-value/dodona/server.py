@@ -41,10 +41,14 @@ OPTIONS = [
 def reporting_errors(context: grpc.ServicerContext) -> Iterator[None]:
     """Fails the RPC with the exception of the plugin's code.
 
-    That includes SystemExit and asyncio's CancelledError, after which gRPC would never reply.
+    That includes asyncio's CancelledError, after which gRPC would never reply. SystemExit is only
+    logged: the call then misses its deadline, and the host restarts a plugin that keeps doing so.
     """
     try:
         yield
+    except SystemExit as error:
+        logging.exception("the call gets no reply: SystemExit: %s", error)
+        raise
     except BaseException as error:
         logging.exception("the call failed")
         # gRPC sends the text in a header, where the escapes of other characters are long.
