@@ -332,6 +332,7 @@ func TestHollowResults(t *testing.T) {
 	expect(t, only(comparisonOf(empty, empty)).run(t), pass, `^nothing was compared: .*1: empty page`)
 	// Without a page, a quiet API would wait for requests.
 	expect(t, only(rolloutOf(empty, empty)).run(t), pass, `^no difference on 1 page .*compared 0 of 1 known page`)
+	expect(t, only(rolloutOf(empty, empty)).run(t), pass, `; for 1 page, only the status and the files were compared$`)
 
 	absolute := site{"/": document(linksTo("https://www.example.org/a", "https://www.example.org/b"))}
 	tr := comparisonOf(absolute, absolute)

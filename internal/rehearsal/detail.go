@@ -26,7 +26,8 @@ func passed(pages int, detail string) *pluginv1.EvaluateReply {
 }
 
 func (s *summary) pass() *pluginv1.EvaluateReply {
-	working := len(s.ledger.working()) + len(s.ledger.pagesWhere(s.isPartlyCompared))
+	partly := len(s.ledger.pagesWhere(s.isPartlyCompared))
+	working := len(s.ledger.working()) + partly
 	causes := strings.Join(s.causes(), ", ")
 	switch {
 	case len(s.ledger.pages) == 0:
@@ -55,7 +56,11 @@ func (s *summary) pass() *pluginv1.EvaluateReply {
 	if more := len(notes) - len(shown); more > 0 {
 		detail += "; " + report.Plural(more, "more note")
 	}
-	return passed(working, detail+s.describeCoverage())
+	detail += s.describeCoverage()
+	if partly > 0 {
+		detail += fmt.Sprintf("; for %s, only the status and the files were compared", report.Plural(partly, "page"))
+	}
+	return passed(working, detail)
 }
 
 // ConsoleError returns the note in a passed rehearsal's detail about an error that only the canary
