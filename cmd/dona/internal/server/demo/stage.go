@@ -140,7 +140,8 @@ func (s *stage) run(ctx context.Context, program string, args ...string) ([]byte
 	defer context.AfterFunc(ctx, group.Kill)()
 	group.Close()
 	if !cmd.ProcessState.Success() {
-		return nil, fmt.Errorf("%s %s: %s: %s%s", filepath.Base(program), strings.Join(args, " "), cmd.ProcessState, &stdout, &stderr)
+		output := strings.Join(strings.Fields(stdout.String()+" "+stderr.String()), " ") // a failed check is one line
+		return nil, fmt.Errorf("%s %s: %s: %s", filepath.Base(program), strings.Join(args, " "), cmd.ProcessState, output)
 	}
 	return stdout.Bytes(), nil
 }

@@ -127,7 +127,7 @@ func TestFailedStepFailsTheTour(t *testing.T) {
 	if code := cmd.ProcessState.ExitCode(); code != 1 {
 		t.Errorf("the exit code is %d", code)
 	}
-	for _, text := range []string{"FAILED  dona-host init", "the disk is full", "The logs are in " + cmd.Temp} {
+	for _, text := range []string{"FAILED  dona-host init", "the disk is full\n", "The logs are in " + cmd.Temp} {
 		if !bytes.Contains(out, []byte(text)) {
 			t.Errorf("the output lacks %q:\n%s", text, out)
 		}
