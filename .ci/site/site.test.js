@@ -4,6 +4,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
+import MiniSearch from "minisearch"; // the version that VitePress uses
+import { miniSearch } from "./.vitepress/search.js";
 
 // build renders a manual whose only guide has the given text.
 function build(t, guide) {
@@ -43,4 +45,17 @@ test("a broken link or anchor fails the build", (t) => {
   for (const problem of [/file \S*gone\.html/, /file \S*gone\.go/, /anchor \S*#gone/, /anchor #absent/]) {
     assert.match(site.output, problem);
   }
+});
+
+test("a search for a flag or a setting finds only the pages that name it", () => {
+  const index = new MiniSearch({ fields: ["text"], ...miniSearch.options });
+  index.addAll([
+    { id: "names", text: "Use `--no-fallback`, or set `min_requests`." },
+    { id: "words", text: "There is no fallback below the min of requests." },
+  ]);
+  const find = (query) => index.search(query, miniSearch.searchOptions).map((result) => result.id).sort();
+  assert.deepEqual(find("--no-fallback"), ["names"]);
+  assert.deepEqual(find("MIN_REQUESTS"), ["names"]);
+  assert.deepEqual(find("fallback, requests"), ["names", "words"]);
+  assert.deepEqual(find("?"), []);
 });

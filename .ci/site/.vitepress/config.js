@@ -5,6 +5,7 @@ import { slug } from "github-slugger";
 import { brokenLinks, copySources, rewriteLinks } from "./links.js";
 import { sidebar } from "./navigation.js";
 import { stagePages } from "./pages.js";
+import { miniSearch } from "./search.js";
 
 const site = fileURLToPath(new URL("..", import.meta.url));
 const root = resolve(process.env.SITE_SOURCE ?? resolve(site, "../.."));
@@ -47,7 +48,7 @@ export default {
     nav: [{ text: "Manual", link: "/docs/" }],
     sidebar: sidebar(root),
     outline: [2, 3],
-    search: { provider: "local", options: { detailedView: true, miniSearch: { searchOptions: { combineWith: "AND" } } } },
+    search: { provider: "local", options: { detailedView: true, miniSearch } },
   },
   vite: { build: { chunkSizeWarningLimit: 8000 } }, // the search index is one file
   buildEnd() {
