@@ -187,14 +187,20 @@ func (f Finding) Test(now time.Time, promoted bool) *donav1.RouteTest {
 // Describe returns a sentence such as "POST /notes/* failed (500) for 9 of 9 requests on v2, and 0
 // of 5 on v1; users affected: 3".
 func (f Finding) Describe(newName, oldName string) string {
-	text := fmt.Sprintf("%s %s for %d of %d requests on %s", f.Subject(), classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, newName)
+	text := fmt.Sprintf("%s %s for %d of %d requests on %s", f.Subject(), classify.Predicate(f.Symptom, f.Code), f.Failed, f.Requests(), newName)
 	if f.IsShape() {
 		text = fmt.Sprintf("%s: %s; seen in %d responses on %s", f.Subject(), shape.DescribeAll(f.Shapes, newName, oldName), f.Failed, newName)
 	}
-	if n := f.OldFailed + f.OldWorked; n > 0 {
+	if n := f.OldFailed + f.OldWorked + f.OldOther; n > 0 {
 		text += fmt.Sprintf(", and %d of %d on %s", f.OldFailed, n, oldName)
 	}
 	text += fmt.Sprintf("; users affected: %d", f.Clients)
+	if f.Other > 0 {
+		text += fmt.Sprintf("; other errors on %s: %d", newName, f.Other)
+	}
+	if f.OldOther > 0 {
+		text += fmt.Sprintf("; other errors on %s: %d", oldName, f.OldOther)
+	}
 	if f.redirect == classify.ToLocalhost {
 		text += "; the redirect leads to localhost"
 	}

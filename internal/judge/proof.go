@@ -77,6 +77,9 @@ type Counts struct {
 	Other, OldOther int
 }
 
+// Requests returns the number of the new version's responses.
+func (c Counts) Requests() int { return c.Failed + c.Worked + c.Other }
+
 func (c *Counts) add(h history, e entry) {
 	switch n := int(e.count); {
 	case h.oldFailed(e):

@@ -133,7 +133,7 @@ func (r release) obstacleFor(f judge.Finding) string {
 
 func (r release) describeWarning(service string, f judge.Finding, c *statev1.Concern) string {
 	warning := fmt.Sprintf("%s keeps failing on %s; see dona rollout status %s; it %s for %d of %d requests; users affected: %d",
-		f.Subject(), r.Variant, service, classify.Predicate(f.Symptom, f.Code), f.Failed, f.Failed+f.Worked, f.Clients)
+		f.Subject(), r.Variant, service, classify.Predicate(f.Symptom, f.Code), f.Failed, f.Requests(), f.Clients)
 	if f.IsShape() {
 		warning = fmt.Sprintf("%s has changed: %s; seen in %d responses; users affected: %d", f.Subject(), c.Detail, f.Failed, f.Clients)
 	}

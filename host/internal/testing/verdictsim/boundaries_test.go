@@ -192,7 +192,9 @@ func TestUpgradeInPlaceCausesNoRollback(t *testing.T) {
 				s.expect(5*time.Minute, donav1.RolloutStatus_STATE_PROGRESSING, "v2 has no endpoint in boundary ch, so the step to 100% waits")
 				s.runIn(canary, "ch")
 				s.stopEndpoint(stable + "-ch")
-				s.expect(10*time.Minute, promoted, "")
+				// If both pollers are in eu, their route has never worked and now has server errors. The last
+				// step then lasts for the whole evidence_wait.
+				s.expect(11*time.Minute, promoted, "")
 			})
 		})
 	}
