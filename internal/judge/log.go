@@ -26,6 +26,8 @@ const (
 
 	// closingSuccesses in a row close a log.
 	closingSuccesses = 60
+	// outageSeconds is how long a full log remembers that the old version failed too.
+	outageSeconds = 10 * 60
 )
 
 // An entry is an outcome in a log. Successes of clients that have not failed share an entry.
@@ -228,7 +230,31 @@ func (l *log) evict(person uint32) {
 	if person == 0 || own <= maxEntries*3/4 {
 		oldest = 0
 	}
+	for outage := l.sharedOutage(); slices.Contains(outage, oldest); {
+		oldest++
+	}
 	l.decoded = slices.Delete(l.decoded, oldest, oldest+1)
+}
+
+// sharedOutage returns the indexes of the old version's latest two server errors in a row during a test,
+// unless they are older than outageSeconds. They make a proof stricter, so a busy log must not drop them.
+// Otherwise every minute of a partial outage would be a new chance for the old version to be lucky.
+func (l *log) sharedOutage() (failures []int) {
+	newest := l.decoded[len(l.decoded)-1].second
+	for i, e := range slices.Backward(l.decoded) {
+		switch {
+		case newest-e.second > outageSeconds:
+			return nil
+		case !e.is(onOld), !e.is(fromTest):
+		case e.symptom != classify.Failure:
+			failures = nil
+		case len(failures) > 0:
+			return append(failures, i)
+		default:
+			failures = []int{i}
+		}
+	}
+	return nil
 }
 
 // settled reports whether the log can be closed.
