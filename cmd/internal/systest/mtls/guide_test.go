@@ -18,8 +18,9 @@ func TestGuides(t *testing.T) {
 	pages := s.Page("docs/guides/go-sdk.md") + s.Page("docs/guides/mtls.md")
 	pages = strings.ReplaceAll(pages, "/path/to/dodona", s.Checkout("."))
 	pages = savedFile.ReplaceAllString(pages, "\n```sh\nmkdir -p $$(dirname $1); cat >$1 <<'EOF'\n${2}EOF\n```")
-	// The checkout's own modules are in the cache, so the commands require no network.
-	modules := strings.TrimSpace(s.Sh("go -C %q mod download; go env GOMODCACHE", s.Checkout(".")))
+	// The checkout's own modules are in the cache, so the commands require no network. Like the guide's
+	// go mod tidy, this one also fetches what the tests of those modules import.
+	modules := strings.TrimSpace(s.Sh("go -C %q mod tidy -diff >&2; go env GOMODCACHE", s.Checkout(".")))
 	s.Export("GOPROXY=file://"+modules+"/cache/download", "GOSUMDB=off", "XDG_STATE_HOME="+s.Path("state"))
 	s.RunBlocks("the guides to the SDK and to mTLS", pages)
 }
