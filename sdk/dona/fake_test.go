@@ -8,6 +8,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,6 +49,8 @@ type fakeHost struct {
 	statusErr error                        // answer to every question for one
 	streams   context.Context              // ends streams
 	cut       context.CancelFunc
+
+	losesLeave atomic.Bool // it crashes at the next deregistration
 }
 
 func startHost(t testing.TB) *fakeHost { return startHostAt(t, "127.0.0.1:0") }
@@ -202,6 +205,9 @@ func (h *fakeHost) RegisterEndpoint(stream grpc.ClientStreamingServer[donav1.End
 	}()
 	select {
 	case err := <-got:
+		if errors.Is(err, io.EOF) && h.losesLeave.Swap(false) {
+			return status.Error(codes.Unavailable, "crashed")
+		}
 		if errors.Is(err, io.EOF) {
 			return stream.SendAndClose(&donav1.RegisterAck{LeaseId: lease, Heartbeats: n})
 		}

@@ -234,6 +234,9 @@ func (r *Registration) run(ctx context.Context) {
 		})
 		select {
 		case <-r.leave:
+			if status.Code(err) == codes.Unavailable { // the host failed before it confirmed
+				r.reconnectToLeave(ctx, r.client.next(h.place))
+			}
 			return
 		default:
 		}

@@ -241,6 +241,19 @@ func TestCloseWhileDisconnectedReleasesTheLease(t *testing.T) {
 	}
 }
 
+func TestCloseDuringAHostCrashReleasesTheLease(t *testing.T) {
+	h := startHost(t)
+	r := register(t, dial(t, h.address), own)
+	donatest.Until(t, "it is registered", func() bool { return h.last("a").Sequence > 1 })
+	h.losesLeave.Store(true)
+	if err := r.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if b := h.last("a"); !b.Draining || b.Sequence != 1 {
+		t.Errorf("last heartbeat is %v, want the first of a new stream, draining", b)
+	}
+}
+
 func TestDrainAndWaitOnAHostWithoutDrainStatus(t *testing.T) {
 	t.Parallel()
 	h := startHost(t)
