@@ -4,6 +4,7 @@ package boundaries
 
 import (
 	"fmt"
+	"regexp"
 	"testing"
 	"time"
 
@@ -162,6 +163,10 @@ func (s *shop) awaitDeliveryTime() { time.Sleep((residency.DeliverySeconds + 2) 
 // the current version to the host, with the checksum of that boundary's snapshot.
 func TestCallerWithoutARegionRestartsInAnotherBoundary(t *testing.T) {
 	s, _ := newLedger(t)
+	fullWeight := regexp.MustCompile(`(?m)^pay-.* (9[5-9]|100)$`)
+	systest.Until(t, "the end of the slow start, whose steps are new versions", func() bool {
+		return len(fullWeight.FindAllString(s.dona("status pay"), -1)) == 2
+	})
 	original := s.newInstance("orders", "v1", usEast)
 	original.declares = ""
 	original.start()
