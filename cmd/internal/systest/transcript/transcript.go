@@ -23,6 +23,9 @@ import (
 const (
 	commandMarker = "<checked>"
 	blockMarker   = "<shown>"
+
+	// columns is the width of the terminal on which a script runs.
+	columns = 100
 )
 
 var (
@@ -111,7 +114,7 @@ func (t *Transcript) Command(file string) string {
 		return "bash -e " + file
 	}
 	const stopJobs = `trap "kill \$(jobs -pr) 2>/dev/null || true" EXIT`
-	return fmt.Sprintf(`env SHELL=/bin/bash TERM=xterm NO_COLOR=1 script -qec 'stty cols 100 rows 50; %s; set -e; . ./%s' /dev/null </dev/null`, stopJobs, file)
+	return fmt.Sprintf(`env SHELL=/bin/bash TERM=xterm NO_COLOR=1 script -qec 'stty cols %d rows 50; %s; set -e; . ./%s' /dev/null </dev/null`, columns, stopJobs, file)
 }
 
 // Check compares the output of Command with the page.
@@ -157,25 +160,41 @@ func normalize(text string) string {
 	return text
 }
 
-// Screen returns what remains on a terminal after the output. It assumes that a program which
-// moves the cursor back replaces everything from there on, as dona does.
+// Screen returns what remains on the terminal after the output of Command. It assumes that a
+// program which moves the cursor back replaces everything from there on, as dona does.
+// A line that the terminal wrapped is returned as one line.
 func Screen(output string) string {
 	output = strings.ReplaceAll(output, "\r\n", "\n")
 	texts := control.Split(output, -1)
 	screen := texts[0]
 	for i, code := range control.FindAllString(output, -1) {
-		erased := 0 // lines, including the current one
-		if code == "\r" {
-			erased = 1
-		} else if rows, isUp := strings.CutSuffix(code[2:], "A"); isUp {
-			up, _ := strconv.Atoi(rows) // the default is 1
-			erased = max(up, 1) + 1
-		} else if rows, isDown := strings.CutSuffix(code[2:], "B"); isDown {
-			down, _ := strconv.Atoi(rows) // the default is 1
-			screen += strings.Repeat("\n", max(down, 1))
+		switch {
+		case code == "\r":
+			screen = withoutLastRow(screen)
+		case strings.HasSuffix(code, "A"): // cursor up
+			screen = withoutLastRow(screen)
+			for range rowsMoved(code) {
+				screen = withoutLastRow(strings.TrimSuffix(screen, "\n"))
+			}
+		case strings.HasSuffix(code, "B"): // cursor down
+			screen += strings.Repeat("\n", rowsMoved(code))
 		}
-		lines := strings.SplitAfter(screen, "\n")
-		screen = strings.Join(lines[:max(0, len(lines)-erased)], "") + texts[i+1]
+		screen += texts[i+1]
 	}
 	return screen
+}
+
+// rowsMoved returns the count in a sequence that moves the cursor up or down.
+func rowsMoved(code string) int {
+	rows, _ := strconv.Atoi(code[2 : len(code)-1]) // the default is 1
+	return max(rows, 1)
+}
+
+// withoutLastRow removes the text in the cursor's row. A line that is wider than the terminal
+// covers several rows, and keeps the others. Every character counts as one column.
+func withoutLastRow(screen string) string {
+	start := strings.LastIndex(screen, "\n") + 1
+	line := []rune(screen[start:])
+	rowsAbove := max(len(line)-1, 0) / columns
+	return screen[:start] + string(line[:rowsAbove*columns])
 }
