@@ -27,6 +27,9 @@ const (
 	// or after a fault between the two. Reconnect backoff reaches 30 s.
 	discoveryDeadline = 10 * time.Second
 	reconnectDeadline = 40 * time.Second
+
+	// proxyCapacity is the default of capacityPerProxy.
+	proxyCapacity = 64
 )
 
 const (
@@ -54,6 +57,7 @@ var exceptions = []struct {
 		return !slices.ContainsFunc(h.instances, func(i instance) bool { return h.canServe(i, r) && (h.used(i, r) || !h.newsDelayed(i, r)) })
 	}},
 	{canaryExcuse, (*history).canaryUndetected},
+	{"the proxies were at capacity", (*history).atCapacity},
 	{"a gateway with exclusive proxies fails closed", func(h *history, r request) bool {
 		var expired time.Duration // the last response that reported it
 		for _, other := range h.requests {
@@ -147,6 +151,22 @@ func (h *history) excuse(r request) string {
 func (h *history) callerDown(r request) bool {
 	starting := r.refused && !h.any(r.caller, span{h.lastRestart(r.caller, r.end), r.start}, responded)
 	return starting || h.down(r.caller, r.span)
+}
+
+// atCapacity reports whether the gateway rejected a request for lack of capacity, while the clients
+// had enough others in flight to fill a proxy. One proxy is enough, because the other may be ejected.
+func (h *history) atCapacity(r request) bool {
+	rejected := func(r request) bool { return strings.Contains(r.body, "proxies are at capacity") }
+	if !rejected(r) {
+		return false
+	}
+	inFlight := 0
+	for _, other := range h.requests {
+		if other.caller == r.caller && other.overlaps(r.span) && !rejected(other) {
+			inFlight++
+		}
+	}
+	return inFlight >= proxyCapacity
 }
 
 func (h *history) canaryUndetected(r request) bool {

@@ -54,6 +54,17 @@ func (h *history) hang(from, to time.Duration, names ...string) {
 	}
 }
 
+// rejectAtCapacity adds requests that the gateway serves for a duration, and a second after their
+// start, others that it rejects.
+func (h *history) rejectAtCapacity(served int, duration time.Duration) {
+	for range served {
+		h.requests = append(h.requests, request{span: span{10 * second, 10*second + duration}, caller: "gateway", service: "egress", status: 200, body: "upstream-1"})
+	}
+	for range 2 * proxyCapacity {
+		h.requests = append(h.requests, request{span: span{11 * second, 11*second + time.Millisecond}, caller: "gateway", service: "egress", status: 503, body: "all eligible proxies are at capacity"})
+	}
+}
+
 func TestVerdicts(t *testing.T) {
 	killSwitch := urgentWrite{span: span{30 * second, 31 * second}, kind: "kill switch"}
 	for name, c := range map[string]struct {
@@ -119,9 +130,12 @@ func TestVerdicts(t *testing.T) {
 			h.starved(span{10 * second, 11 * second})
 			h.respond(10*second, 11*second, 503, "")
 		}, "Availability"},
-		"canary detected in time": {func(h *history) { h.respond(10*second, 20*second, 500, "shop-bad") }, ""},
-		"canary never detected":   {func(h *history) { h.respond(10*second, 40*second, 500, "shop-bad") }, "failing canary"},
-		"rollback undone":         {func(h *history) { h.undone = []span{{30 * second, 35 * second}} }, "Safety: an acknowledged rollback"},
+		"at capacity with a full proxy":        {func(h *history) { h.rejectAtCapacity(proxyCapacity, 2*second) }, ""},
+		"at capacity with a free slot":         {func(h *history) { h.rejectAtCapacity(proxyCapacity-1, 2*second) }, "Availability: gateway returned 503"},
+		"at capacity after the requests ended": {func(h *history) { h.rejectAtCapacity(proxyCapacity, second/2) }, "Availability: gateway returned 503"},
+		"canary detected in time":              {func(h *history) { h.respond(10*second, 20*second, 500, "shop-bad") }, ""},
+		"canary never detected":                {func(h *history) { h.respond(10*second, 40*second, 500, "shop-bad") }, "failing canary"},
+		"rollback undone":                      {func(h *history) { h.undone = []span{{30 * second, 35 * second}} }, "Safety: an acknowledged rollback"},
 		"rollback undone without stable": {func(h *history) {
 			h.hang(31*second, 34*second, "shop-1", "shop-2")
 			h.undone = []span{{30 * second, 35 * second}}
