@@ -33,6 +33,8 @@ type caller struct {
 	config *structpb.Struct
 	peer   string // host:port of the server that the plugin may ask
 
+	http *httpOnly // the peer's listener, if it responds
+
 	waits   bool // the probe waits for this peer until its timeout, so checks get briefTimeout
 	results tally
 }
@@ -40,7 +42,7 @@ type caller struct {
 // caller makes one. text is the configuration as the target has it.
 func (s *session) caller(text string, p *peer) (*caller, error) {
 	config, err := parseConfig(text, p.address)
-	return &caller{session: s, config: config, peer: p.address, waits: s.target.waits && p.responds}, err
+	return &caller{session: s, config: config, peer: p.address, http: p.http, waits: s.target.waits && p.http != nil}, err
 }
 
 // call makes one good call through the kind's facade. A strategy has to answer it;

@@ -113,7 +113,7 @@ func describeFlag(ctx context.Context, r *run, said *pluginv1.DescribeReply) err
 }
 
 func checkConfigure(ctx context.Context, r *run) error {
-	p, err := talking()
+	p, err := r.talking()
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func checkConfigure(ctx context.Context, r *run) error {
 
 func checkUnknownField(ctx context.Context, r *run) error {
 	const do = "return a violation for each unknown field so that typos are not ignored; a plugin without configuration must reject every field"
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func checkDeadline(ctx context.Context, r *run) error {
 }
 
 func checkConcurrency(ctx context.Context, r *run) error {
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func checkConcurrency(ctx context.Context, r *run) error {
 
 func checkInputs(ctx context.Context, r *run) error {
 	const do = "return a response or an error for any input: missing fields are nil or zero, numbers may be NaN, and messages can reach 16 MiB"
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func checkInputs(ctx context.Context, r *run) error {
 
 func checkPanic(ctx context.Context, r *run) error {
 	const do = "recover from panics in goroutines you start; the SDK recovers only in the call's own goroutine"
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}

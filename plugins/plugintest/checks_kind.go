@@ -23,11 +23,11 @@ import (
 // checkPlan has plans made for random candidates, each by two processes and with
 // the candidates in another order.
 func checkPlan(ctx context.Context, r *run) error {
-	first, err := r.caller(ctx, talking)
+	first, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}
-	second, err := r.caller(ctx, talking)
+	second, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func checkLifeline(ctx context.Context, r *run) error {
 
 // ends asks a plugin that has worked to end.
 func ends(ctx context.Context, r *run, what, do string, ask func(*session) error) error {
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func ends(ctx context.Context, r *run, what, do string, ask func(*session) error
 
 func checkLogs(ctx context.Context, r *run) error {
 	const do = `log one JSON object per line to stderr, with the string fields "@level" (trace, debug, info, warn, error), "@message" and "@timestamp"; use plugin.Logger or hclog with JSONFormat`
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func checkLeaks(ctx context.Context, r *run) error {
 		loops = 64
 		bytes = 24 << 20
 	)
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return err
 	}

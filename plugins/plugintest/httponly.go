@@ -1,6 +1,7 @@
 package plugintest
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -13,8 +14,37 @@ import (
 // database driver and the HTTP server would wait for each other in each of thousands of calls.
 type httpOnly struct {
 	net.Listener
-	sawText   atomic.Bool // a client began with what may be HTTP
-	sawSilent atomic.Bool // a client waited for a greeting, as with MySQL or SMTP
+	// firstByteWait is how long a new connection may be silent. 0 leaves the HTTP server's limit.
+	firstByteWait time.Duration
+
+	sawText      atomic.Bool  // a client began with what may be HTTP
+	closedSilent atomic.Int64 // connections that sent nothing within firstByteWait
+}
+
+// firstByteWaitFor returns a short wait for a plugin that expects a greeting from the server, as
+// MySQL and SMTP clients do, and otherwise 0. On a busy machine, an HTTP client's first connection
+// can be silent too, so the plugin must be silent in several calls. The trial has its own process,
+// because Node's fetch hangs if its first connection is closed.
+func firstByteWaitFor(ctx context.Context, t Target) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, checkWait)
+	defer cancel()
+	t.firstByteWait = trialTimeout / 2
+	r := &run{target: t}
+	defer r.close()
+	c, err := r.caller(ctx, r.talking)
+	if err != nil {
+		return 0 // the checks report it
+	}
+	for range 3 {
+		before := c.http.closedSilent.Load()
+		call, cancel := context.WithTimeout(ctx, slack)
+		_ = c.call(call) // only its connections matter here
+		cancel()
+		if c.http.sawText.Load() || c.http.closedSilent.Load() == before {
+			return 0
+		}
+	}
+	return 5 * time.Millisecond
 }
 
 func (l *httpOnly) Accept() (net.Conn, error) {
@@ -23,17 +53,6 @@ func (l *httpOnly) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	return &sniffedConn{Conn: conn, listener: l}, nil
-}
-
-// firstByteWait is how long a new connection may be silent. 0 leaves the HTTP server's limit.
-func (l *httpOnly) firstByteWait() time.Duration {
-	switch {
-	case l.sawText.Load():
-		return 0
-	case l.sawSilent.Load():
-		return 5 * time.Millisecond
-	}
-	return 500 * time.Millisecond
 }
 
 type sniffedConn struct {
@@ -53,14 +72,14 @@ func (c *sniffedConn) Read(p []byte) (int, error) {
 		return c.Conn.Read(p)
 	}
 	c.sniffed = true
-	if wait := c.listener.firstByteWait(); wait > 0 {
+	if wait := c.listener.firstByteWait; wait > 0 {
 		_ = c.SetReadDeadline(time.Now().Add(wait))
 		defer func() { _ = c.SetReadDeadline(time.Now().Add(headerWait)) }()
 	}
 	n, err := c.Conn.Read(p)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.listener.sawSilent.Store(true)
+		c.listener.closedSilent.Add(1)
 	case n == 0:
 		return 0, err
 	case p[0] >= ' ' && p[0] <= '~':

@@ -31,16 +31,16 @@ func substitute(v *structpb.Value, address string) {
 
 // A peer is a server that a plugin under test may ask.
 type peer struct {
-	address  string
-	responds bool
-	close    func()
+	address string
+	http    *httpOnly // nil if the server never responds
+	close   func()
 }
 
 // headerWait is how long the HTTP server waits for a request.
 const headerWait = 10 * time.Second
 
 // talking answers every HTTP request with 200, and closes the connections of other protocols.
-func talking() (*peer, error) {
+func (r *run) talking() (*peer, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -49,9 +49,10 @@ func talking() (*peer, error) {
 		ReadHeaderTimeout: headerWait,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") }),
 	}
+	listener := &httpOnly{Listener: l, firstByteWait: r.target.firstByteWait}
 	served := make(chan struct{})
-	go func() { defer close(served); _ = s.Serve(&httpOnly{Listener: l}) }()
-	return &peer{address: l.Addr().String(), responds: true, close: func() { _ = s.Close(); <-served }}, nil
+	go func() { defer close(served); _ = s.Serve(listener) }()
+	return &peer{address: l.Addr().String(), http: listener, close: func() { _ = s.Close(); <-served }}, nil
 }
 
 // silent takes connections and never says anything.

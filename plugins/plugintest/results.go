@@ -35,7 +35,7 @@ func waitsForTimeout(ctx context.Context, t Target) bool {
 	defer cancel()
 	r := &run{target: t}
 	defer r.close()
-	c, err := r.caller(ctx, talking)
+	c, err := r.caller(ctx, r.talking)
 	if err != nil {
 		return false // the checks report it
 	}

@@ -6,8 +6,10 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/status"
 
@@ -80,10 +82,43 @@ func TestOtherProtocolsAreNotKeptWaiting(t *testing.T) {
 			}
 			return failure(controlplanev1.ErrorClass_ERROR_CLASS_RESET), nil
 		})
+		target.firstByteWait = firstByteWaitFor(t.Context(), target)
+		if request == "" && target.firstByteWait == 0 {
+			t.Fatalf("%s: the trial did not detect that the probe waits for a greeting", name)
+		}
 		result := perform(t.Context(), target, checkNamed(t, "concurrency"))
 		if result.Status != Passed || timeouts.Load() > 0 {
 			t.Errorf("%s: %+v; %d calls timed out or got an HTTP response", name, result, timeouts.Load())
 		}
+	}
+}
+
+// Node's fetch compiles its parser after it has connected, and hangs if the server closes meanwhile.
+func TestASlowFirstRequestIsAnswered(t *testing.T) {
+	var unanswered atomic.Int32
+	// Each target stands for a new process, whose first request is slow.
+	newTarget := func() Target {
+		var warmUp sync.Once
+		return probeOf(func(ctx context.Context, req *pluginv1.CheckRequest) (*pluginv1.CheckReply, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", req.GetEndpointAddress())
+			if err != nil {
+				return nil, err
+			}
+			defer func() { _ = conn.Close() }()
+			warmUp.Do(func() { time.Sleep(800 * time.Millisecond) })
+			_, _ = io.WriteString(conn, "GET / HTTP/1.0\r\n\r\n")
+			if response, _ := io.ReadAll(conn); !strings.HasSuffix(string(response), "ok") {
+				unanswered.Add(1)
+			}
+			return failure(controlplanev1.ErrorClass_ERROR_CLASS_RESET), nil
+		})
+	}
+	target := newTarget()
+	target.firstByteWait = firstByteWaitFor(t.Context(), newTarget())
+	unanswered.Store(0)
+	result := perform(t.Context(), target, checkNamed(t, "concurrency"))
+	if result.Status != Passed || unanswered.Load() > 0 {
+		t.Errorf("%+v; %d requests got no response", result, unanswered.Load())
 	}
 }
 

@@ -140,6 +140,9 @@ func Test(ctx context.Context, t Target) (*Report, error) {
 	first := perform(ctx, t, checks[0])
 	report.Results = append(report.Results, first)
 	kind := report.describe(ctx, t)
+	if kind == plugins.KindProbe || kind == plugins.KindAnalysis {
+		t.firstByteWait = firstByteWaitFor(ctx, t)
+	}
 	t.waits = kind == plugins.KindProbe && waitsForTimeout(ctx, t)
 	rest := make([]Result, len(checks)-1)
 	// Most of them wait most of the time; four at once leave a small machine to the

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
+	"time"
 
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -24,7 +25,10 @@ type Target struct {
 	noData string // JSON; empty = config
 	env    map[string]string
 	quick  bool
-	waits  bool // see waitsForTimeout
+
+	// Trial calls determine these.
+	waits         bool          // see waitsForTimeout
+	firstByteWait time.Duration // see firstByteWaitFor
 }
 
 // Command returns a target that runs a program. Hosts pass no arguments to installed plugins.
