@@ -52,6 +52,7 @@ type Registration struct {
 	starting    bool
 	failure     string // kept after a recovery, for newFailure
 	leaving     bool
+	leaveBy     time.Time // the deadline of the first Close, if it has one
 	leaseID     string
 	beats       uint64 // acknowledged at the end
 	problem     error
@@ -197,11 +198,14 @@ func (r *Registration) beatSoon() {
 
 // Close sends any pending state change, deregisters the endpoint and waits until the
 // host confirms or ctx is done. It does not count as a crash, and is idempotent.
+// If the host has failed and one retry fails too, it returns nil and the lease expires.
+// [Registration.Problem] then has the error.
 func (r *Registration) Close(ctx context.Context) error {
 	r.mu.Lock()
 	first := !r.leaving
 	r.leaving = true
 	if first {
+		r.leaveBy, _ = ctx.Deadline()
 		close(r.leave)
 	}
 	r.mu.Unlock()
@@ -235,7 +239,7 @@ func (r *Registration) run(ctx context.Context) {
 		select {
 		case <-r.leave:
 			if status.Code(err) == codes.Unavailable { // the host failed before it confirmed
-				r.reconnectToLeave(ctx, r.client.next(h.place))
+				r.reconnectToLeave(ctx, r.client.next(h.place), r.retryTimeout())
 			}
 			return
 		default:
@@ -265,7 +269,7 @@ func (r *Registration) run(ctx context.Context) {
 		case <-r.leave:
 			wait.Stop()
 			if !replaced {
-				r.reconnectToLeave(ctx, r.client.next(avoid))
+				r.reconnectToLeave(ctx, r.client.next(avoid), leaveTimeout)
 			}
 			return
 		case <-ctx.Done():
@@ -278,16 +282,27 @@ func (r *Registration) run(ctx context.Context) {
 // leaveTimeout limits the reconnect of a registration that is closed while disconnected.
 const leaveTimeout = time.Second
 
+// retryTimeout limits the second attempt to deregister. It takes at most half of the time that
+// Close has left, so that a host that hangs does not make the caller miss its deadline.
+func (r *Registration) retryTimeout() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.leaveBy.IsZero() {
+		return leaveTimeout
+	}
+	return min(leaveTimeout, time.Until(r.leaveBy)/2)
+}
+
 // reconnectToLeave makes one attempt to release a lease that outlived its stream, as
 // it does when a host restarts. Left to expire, the lease would count as a crash.
-func (r *Registration) reconnectToLeave(ctx context.Context, h *host) {
+func (r *Registration) reconnectToLeave(ctx context.Context, h *host, timeout time.Duration) {
 	r.mu.Lock()
 	needed := r.leaseID != "" || r.newFailure
 	r.mu.Unlock()
 	if !needed {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := r.stream(ctx, h, func() {}); !errors.Is(err, errLeft) {
 		r.setProblem(fmt.Errorf("deregister %s at host %s: %w", r.endpoint.ID, h.address, err))
