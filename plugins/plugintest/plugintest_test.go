@@ -105,7 +105,9 @@ func TestEachCheckFails(t *testing.T) {
 	all.Wait()
 	for i, b := range deliberate {
 		r := results[i]
-		if r.Status != Failed || !strings.Contains(r.Problem, b.want) || r.Do == "" {
+		// On a busy machine, a success can be so late that the probe's facade rejects it first.
+		problem := strings.Replace(r.Problem, "success received after", "SUCCESS after", 1)
+		if r.Status != Failed || !strings.Contains(problem, b.want) || r.Do == "" {
 			t.Errorf("%s of %s: %s: %s; do: %s: want a failure with %q", b.check, b.behaviour, r.Status, r.Problem, r.Do, b.want)
 		}
 		t.Logf("%s of %s after %v: %s", b.check, b.behaviour, r.Took.Round(time.Millisecond), r.Problem)
