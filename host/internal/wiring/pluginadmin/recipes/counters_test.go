@@ -47,8 +47,9 @@ func (c *counters) samples() string {
 	} else {
 		requests("burst", 510, 200)
 	}
+	// After the restart, its successes pass their earlier count 30 s before its errors do.
 	if age < 10 {
-		requests("restarted", 1000+50*age, 20+age)
+		requests("restarted", 1000+50*age, 50+age)
 	} else {
 		requests("restarted", 50*(age-10), age-10)
 	}
