@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -151,7 +150,7 @@ func TestKilledWatchdogIsReplacedAndToldAgain(t *testing.T) {
 	}
 	var second int
 	until(t, "another watchdog", nil, func() bool {
-		second = watchdogOf(t, host.Process.Pid)
+		second = host.must("watchdog").PID // the host reports it only after it has sent the list
 		return second != 0 && second != first
 	})
 	if err := syscall.Kill(host.Process.Pid, syscall.SIGKILL); err != nil {
@@ -160,27 +159,4 @@ func TestKilledWatchdogIsReplacedAndToldAgain(t *testing.T) {
 	_ = host.Wait()
 	until(t, "everything gone", nil, gone(append(pids[:3:3], second)))
 	until(t, "run directory empty", nil, empty(t, runDir))
-}
-
-// watchdogOf finds the watchdog process of a host, 0 when there is none.
-func watchdogOf(t *testing.T, host int) int {
-	t.Helper()
-	all, err := filepath.Glob("/proc/[0-9]*/cmdline")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, path := range all {
-		line, err := os.ReadFile(path)
-		if err != nil || !strings.HasPrefix(string(line), "dona-watchdog\x00") {
-			continue
-		}
-		stat, err := os.ReadFile(filepath.Join(filepath.Dir(path), "stat"))
-		_, rest, _ := strings.Cut(string(stat), ") ")
-		fields := strings.Fields(rest)
-		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
-		if err == nil && len(fields) > 1 && fields[1] == strconv.Itoa(host) && alive(pid) {
-			return pid
-		}
-	}
-	return 0
 }
