@@ -3,4 +3,4 @@
 package version
 
 // Source is the next release followed by -dev. Only a release commit omits the suffix.
-const Source = "0.9.0-dev"
+const Source = "0.10.0-dev"
