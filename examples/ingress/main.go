@@ -26,7 +26,7 @@ func main() {
 	listen := flag.String("listen", "127.0.0.1:8080", "address to listen on")
 	caller := flag.String("caller", "edge", "service name of this ingress")
 	region := flag.String("region", "", "region that this ingress runs in")
-	refresh := flag.Duration("refresh", 0, "longest wait before reconnecting to a host or polling an older one; 0 = 5s")
+	refresh := flag.Duration("refresh", 0, "longest wait before reconnecting to a host; 0 = 5s")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -33,7 +33,7 @@ func (s *Service) apply(program *decide.Program) {
 	s.calls.SetBoundaries(s.held.snapshot.Config().GetBoundaries())
 	s.calls.Returns.Update(program)
 	s.outliers.retain(program)
-	st := &state{program: program, trial: standbyOnTrial(s.held.snapshot.Config())}
+	st := &state{program: program}
 	s.routeBy(st)
 
 	s.confirmed.mu.Lock()

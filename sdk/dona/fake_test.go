@@ -33,22 +33,22 @@ type fakeHost struct {
 	address string
 	server  *grpc.Server
 
-	mu        sync.Mutex
-	frame     *donav1.ConfigSnapshot   // what watchers get
-	told      int                      // how often frame was published
-	queue     []*donav1.ConfigSnapshot // what those get besides that watched before
-	wake      chan struct{}            // closed when there is more to send
-	watches   []*donav1.WatchConfigRequest
-	batches   []*donav1.StatsBatch
-	beats     map[string][]*donav1.EndpointHeartbeat
-	reportErr []error // answers to the next reports
-	refuse    error   // answer to registrations
-	watchErr  error   // answer to watches
-	heartbeat time.Duration
-	routes    map[string][]*donav1.Ingress // by service; what its status says
-	statusErr error                        // answer to every question for one
-	streams   context.Context              // ends streams
-	cut       context.CancelFunc
+	mu         sync.Mutex
+	frame      *donav1.ConfigSnapshot   // what watchers get
+	told       int                      // how often frame was published
+	queue      []*donav1.ConfigSnapshot // what those get besides that watched before
+	wake       chan struct{}            // closed when there is more to send
+	watches    []*donav1.WatchConfigRequest
+	batches    []*donav1.StatsBatch
+	beats      map[string][]*donav1.EndpointHeartbeat
+	reportErr  []error // answers to the next reports
+	refuse     error   // answer to registrations
+	watchErr   error   // answer to watches
+	heartbeat  time.Duration
+	rules      []*donav1.Ingress
+	ingressErr error           // answer to watches of the rules
+	streams    context.Context // ends streams
+	cut        context.CancelFunc
 
 	losesLeave atomic.Bool // it crashes at the next deregistration
 }

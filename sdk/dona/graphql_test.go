@@ -115,7 +115,7 @@ func TestOperationKeepsItsAcceptedPage(t *testing.T) {
 		server := serveGraphQL(200, `{"errors":[{}]}`)
 		c := newSampledSite(t, monitoredCanary(50), false, server, server).client("192.0.2.1:1")
 		for _, query := range []string{`operationName=Order&variables={"id":3}`, "operationName=Order&_locale=de"} {
-			// Release 0.7.0 has reported the page under this name.
+			// Stored accept lists have the page under this name.
 			page := classify.Page("GET /graphql", classify.Query(query)+classify.Handler(query))
 			accepted := []string{"graphql-error:" + page}
 			if !classify.CoversSample(accepted, classify.GraphQLError, c.get("/graphql?"+query)) {

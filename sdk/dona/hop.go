@@ -117,7 +117,6 @@ func (h *hop) tryEndpoints(base http.RoundTripper, req *http.Request) (*http.Res
 		h.avoidCanary(req, &a.pick)
 	case purpose.Routed:
 		h.tryOldVersion(req, &a.pick)
-		h.tryStandby(req, &a.pick)
 	}
 	for refused := 0; ; {
 		h.endpoint = a.pick.Endpoint

@@ -39,8 +39,8 @@ func (h *hop) operation(req *http.Request) (name string, hash uint32, query stri
 // handler returns CallSample.handler and CallSample.operation.
 //
 // A page is the sum of the hashes of its query and its handler. For an operation in a URL, the handler
-// cancels the variables in that sum. The query's own hash keeps them, because it is the name under
-// which differences were accepted up to release 0.7.0.
+// cancels the variables in that sum. The query's own hash keeps them, because stored accept lists
+// name such pages by it.
 func (h *hop) handler(req *http.Request) (hash uint32, operation string) {
 	operation, hash, rest := h.operation(req)
 	query := req.URL.RawQuery
@@ -61,7 +61,7 @@ func (a *attempt) reportUncounted(result flight.Result, sample report.Sample) {
 	if a.hung(result) {
 		ended, result.Code = true, classify.Abandoned
 	}
-	if ended && sample.Selected && s.ingress.Load().watch != nil { // older hosts would count it
+	if ended && sample.Selected && s.ingress.Load().watch != nil { // otherwise the hosts evaluate no samples
 		sample.Uncounted = true
 		outcome := report.Outcome{Success: a.succeeded(result), Latency: result.Latency, Code: result.Code}
 		s.client.reporter.Sampled(a.pick.program, a.pick.index, outcome, sample)

@@ -450,7 +450,7 @@ func TestReportMovesAsItIs(t *testing.T) {
 func TestIngressAsksTheOtherHost(t *testing.T) {
 	gone, h := startHost(t), startHost(t)
 	gone.stop()
-	h.routes = map[string][]*donav1.Ingress{"checkout": {{Service: "checkout", Host: "shop.example", PathPrefix: "/"}}}
+	h.route(&donav1.Ingress{Service: "checkout", Host: "shop.example", PathPrefix: "/"})
 	c := dial(t, gone.address+","+h.address, dona.WithCaller("edge", "eu"))
 	edge, err := c.Ingress(dona.IngressConfig{Services: []string{"checkout"}, Refresh: time.Hour})
 	if err != nil {

@@ -22,8 +22,7 @@ import (
 type IngressConfig struct {
 	// Services limits routing to the rules of these services; empty = all.
 	Services []string
-	// Refresh is the longest wait before reconnecting to a host, and the polling
-	// interval for a host too old to stream rules; 5 s when 0, at least 100 ms.
+	// Refresh is the longest wait before reconnecting to a host; 5 s when 0, at least 100 ms.
 	Refresh time.Duration
 	// Request returns the unit, attributes and regions for an HTTP request; nil =
 	// none. The ingress adds the rule's regions and the endpoints already tried.

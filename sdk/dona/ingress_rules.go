@@ -9,10 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	"github.com/dodona-project/dodona/internal/backoff"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/ingress"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
@@ -21,8 +17,6 @@ import (
 const (
 	defaultRefresh = 5 * time.Second
 	minRefresh     = 100 * time.Millisecond
-	readTimeout    = 10 * time.Second      // for one status
-	readPause      = 20 * time.Millisecond // between two, so that many services do not flood a host
 )
 
 // ingressRoutes is an immutable rule table with the upstream of each of its services.
@@ -89,13 +83,6 @@ func (i *Ingress) follow(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err == nil { // the host can only be polled
-			if backoff.Sleep(ctx, i.config.Refresh) != nil {
-				return
-			}
-			h = c.next(hosts.None)
-			continue
-		}
 		c.note(h, err)
 		i.setProblem(h, err)
 		if storeProblem(err) {
@@ -105,8 +92,7 @@ func (i *Ingress) follow(ctx context.Context) {
 	}
 }
 
-// watch applies each list of rules that h sends, until the stream fails. If h does
-// not implement WatchIngress, it polls once instead.
+// watch applies each list of rules that h sends, and returns the error that ends the stream.
 func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingress)) error {
 	api, err := i.client.api(ctx, h)
 	if err != nil {
@@ -136,17 +122,7 @@ func (i *Ingress) watch(ctx context.Context, h *host, apply func([]*donav1.Ingre
 		}
 		apply(list.GetRules())
 	}
-	if status.Code(err) != codes.Unimplemented {
-		return cmp.Or(context.Cause(ctx), err)
-	}
-	rules, err := i.poll(ctx, api)
-	if status.Code(err) == codes.PermissionDenied {
-		return fmt.Errorf("upgrade the host: this version shows ingress rules only to an admin identity: %w", err)
-	}
-	if err == nil {
-		apply(rules)
-	}
-	return err
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 func (i *Ingress) setProblem(h *host, err error) {
@@ -209,37 +185,4 @@ func (i *Ingress) saveCached(rules []*donav1.Ingress) {
 	if err := i.client.cache.SaveIngress(i.cacheScope(), rules); err != nil {
 		i.client.opts.log.Warn("could not cache the ingress rules", "error", err)
 	}
-}
-
-// poll reads the rules from a host without WatchIngress. It needs the admin role.
-func (i *Ingress) poll(ctx context.Context, api donav1.ControlPlaneClient) ([]*donav1.Ingress, error) {
-	services := i.config.Services
-	if len(services) == 0 {
-		reply, err := ask(ctx, api.ListServices, &donav1.ListServicesRequest{})
-		if err != nil {
-			return nil, fmt.Errorf("services: %w", err)
-		}
-		services = reply.GetServices()
-	}
-	var rules []*donav1.Ingress
-	for n, name := range services {
-		if n > 0 && backoff.Sleep(ctx, readPause) != nil {
-			return nil, ctx.Err()
-		}
-		reply, err := ask(ctx, api.GetStatus, &donav1.GetStatusRequest{Service: name})
-		if status.Code(err) == codes.NotFound {
-			continue // not there yet, or gone since
-		}
-		if err != nil {
-			return nil, fmt.Errorf("ingress rules of %s: %w", name, err)
-		}
-		rules = append(rules, reply.GetIngresses()...)
-	}
-	return rules, nil
-}
-
-func ask[Q, R, O any](ctx context.Context, rpc func(context.Context, Q, ...O) (R, error), request Q) (R, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	return rpc(ctx, request)
 }

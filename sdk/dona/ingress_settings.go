@@ -16,7 +16,7 @@ type ingressSettings struct {
 	split           func() *trafficSplit      // computed on first use
 	rehearsal       *donav1.RehearsalSettings // nil = the service does not rehearse
 	preview         *donav1.PreviewTarget     // nil = no rollout is running
-	watch           *donav1.RouteWatch        // nil = nothing is sampled, or the hosts are older
+	watch           *donav1.RouteWatch        // nil = nothing is sampled or inspected
 	weights         []*donav1.VariantWeight
 }
 

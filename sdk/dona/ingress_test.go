@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -24,29 +23,40 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/internal/donatest"
 )
 
-func (h *fakeHost) ListServices(context.Context, *donav1.ListServicesRequest) (*donav1.ListServicesReply, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return &donav1.ListServicesReply{Services: append(slices.Sorted(maps.Keys(h.routes)), "gone")}, h.statusErr
-}
-
-func (h *fakeHost) GetStatus(_ context.Context, r *donav1.GetStatusRequest) (*donav1.StatusReply, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	routes, known := h.routes[r.Service]
-	if !known && h.statusErr == nil {
-		return nil, status.Error(codes.NotFound, "there is no such service")
+func (h *fakeHost) WatchIngress(_ *donav1.WatchIngressRequest, stream donav1.ControlPlane_WatchIngressServer) error {
+	for {
+		h.mu.Lock()
+		rules, wake, err := h.rules, h.wake, h.ingressErr
+		h.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		if err := stream.Send(&donav1.IngressRules{Rules: rules}); err != nil {
+			return err
+		}
+		select {
+		case <-wake:
+		case <-stream.Context().Done():
+			return stream.Context().Err()
+		}
 	}
-	return &donav1.StatusReply{Ingresses: routes}, h.statusErr
 }
 
 func (h *fakeHost) route(rules ...*donav1.Ingress) {
+	h.changeIngress(func() { h.rules = rules })
+}
+
+// failIngress ends the watches of the rules with err, and rejects new ones until err is nil.
+func (h *fakeHost) failIngress(err error) {
+	h.changeIngress(func() { h.ingressErr = err })
+}
+
+func (h *fakeHost) changeIngress(change func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.routes = map[string][]*donav1.Ingress{}
-	for _, r := range rules {
-		h.routes[r.Service] = append(h.routes[r.Service], r)
-	}
+	change()
+	close(h.wake)
+	h.wake = make(chan struct{})
 }
 
 // backend is an HTTP server that says who it is and what it was asked.
@@ -299,12 +309,12 @@ func TestIngressRulesChange(t *testing.T) {
 	h.route(&donav1.Ingress{Service: "checkout", Host: "b", PathPrefix: "/"}, &donav1.Ingress{Service: "checkout", Host: "C", PathPrefix: "/"})
 	donatest.Until(t, "the new rules are in use", func() bool { return serves("b") && !serves("a") })
 	donatest.Until(t, "the invalid rule is reported", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), `"C"`) })
-	look(h, func() bool { h.statusErr = status.Error(codes.Unavailable, "the host is away"); return true })
+	h.failIngress(status.Error(codes.Unavailable, "the host is away"))
 	donatest.Until(t, "the outage is reported", func() bool { return i.Problem() != nil && strings.Contains(i.Problem().Error(), "away") })
 	if !serves("b") {
 		t.Error("without a host the last rules are gone")
 	}
-	look(h, func() bool { h.statusErr = nil; return true })
+	h.failIngress(nil)
 	h.route(&donav1.Ingress{Service: "checkout", Host: "a", PathPrefix: "/"})
 	donatest.Until(t, "all is well", func() bool { return serves("a") && i.Problem() == nil })
 	if rules := i.Table().Rules(); len(rules) != 1 || rules[0].Host != "a" {
@@ -331,7 +341,7 @@ func TestIngressNeedsACaller(t *testing.T) {
 		t.Errorf("without a caller: %v", err)
 	}
 	client := dial(t, h.address, dona.WithCaller("edge", ""))
-	look(h, func() bool { h.statusErr = status.Error(codes.Unavailable, "not yet"); return true })
+	h.failIngress(status.Error(codes.Unavailable, "not yet"))
 	i, err := client.Ingress(dona.IngressConfig{})
 	if err != nil {
 		t.Fatal(err)

@@ -253,7 +253,7 @@ func TestLastResortFollowsTheHostAndTheCache(t *testing.T) {
 		t.Fatal("a restarted client has no last resort")
 	}
 	h = startHostAt(t, h.address)
-	h.publish(s) // as an unchanged frame without a last resort, which is what an older host sends
+	h.publish(s) // as an unchanged frame without a last resort
 	donatest.Until(t, "the last resort is gone", func() bool { return !serves() })
 	h.publish(s)
 	donatest.Until(t, "the last resort is back", serves)

@@ -26,7 +26,7 @@ type Observation struct {
 	Decision   Decision
 	Endpoint   Endpoint   // zero if Err is set
 	Err        error      // why no endpoint was selected
-	UnitDigest string     // SHA-256 of the unit in hex, as in exposures; empty without a unit
+	UnitDigest string     // SHA-256 of the unit in hex; empty without a unit
 	Flags      []FlagGave // the flags that did not match (among the first 64), then the deciding flag
 }
 

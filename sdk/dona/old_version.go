@@ -112,7 +112,7 @@ func isDeliberate(resp *http.Response) bool {
 // testsOnlyReads reports whether visitors may have pages from an old version that must get no writes.
 func (s *Service) testsOnlyReads() bool {
 	noWrites := func(t *donav1.RouteTest) bool { return t.ReadVariant != t.WriteVariant }
-	return s.current.Load().trial != nil || slices.ContainsFunc(s.ingress.Load().watch.GetTests(), noWrites)
+	return slices.ContainsFunc(s.ingress.Load().watch.GetTests(), noWrites)
 }
 
 // followWatch forgets the tests that have ended, and names the routes of which the hosts keep only a hash.

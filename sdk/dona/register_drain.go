@@ -21,10 +21,6 @@ const (
 	// drainGrace limits the wait for a host that does not respond or a client that
 	// does not confirm. It covers a client's failover and several report intervals.
 	drainGrace = 5 * time.Second
-
-	// drainDelay replaces polling on a host without GetDrainStatus. Such a host
-	// publishes a change within half a second.
-	drainDelay = 2 * time.Second
 )
 
 var errNotWithdrawn = errors.New("the endpoint is still in service; check whether another process uses its ID")
@@ -33,10 +29,9 @@ var errNotWithdrawn = errors.New("the endpoint is still in service; check whethe
 // stopped picking it and finished their calls to it. Then stop the server and call Close.
 //
 // Only ctx limits the wait for calls in flight, so give it a deadline. An unreachable
-// host, or a client that does not confirm the change, is skipped after 5 s. If a host is
-// too old to report drain progress, the wait is a fixed 2 s. Clients that have just lost
-// their connection, and a host that goes away during calls in flight, get up to three
-// quarters of the time until the deadline to return.
+// host, or a client that does not confirm the change, is skipped after 5 s. Clients that have
+// just lost their connection, and a host that goes away during calls in flight, get up to
+// three quarters of the time until the deadline to return.
 //
 // It returns an error if ctx is done or no host confirmed the withdrawal. The
 // registration keeps draining in either case.
@@ -69,10 +64,6 @@ func (r *Registration) awaitDrain(ctx context.Context, h *host) error {
 	for {
 		st, err := r.drainStatus(ctx, h)
 		switch {
-		case status.Code(err) == codes.Unimplemented:
-			if backoff.Sleep(ctx, drainDelay) == nil {
-				return r.Problem()
-			}
 		case errors.Is(err, ErrClosed), status.Code(err) == codes.PermissionDenied:
 			return err
 		case err != nil:

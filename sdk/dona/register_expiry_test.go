@@ -20,7 +20,6 @@ func TestRegistrationReturnsPromptlyAfterExpiry(t *testing.T) {
 		prompt          bool
 	}{
 		{"register again", "expired", true},
-		{"the lease has ended: no heartbeat for 15s; register again", "", true}, // from 0.1.0
 		{"the lease has ended or was taken over: register again", "", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {

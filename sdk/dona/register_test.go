@@ -253,17 +253,3 @@ func TestCloseDuringAHostCrashReleasesTheLease(t *testing.T) {
 		t.Errorf("last heartbeat is %v, want the first of a new stream, draining", b)
 	}
 }
-
-func TestDrainAndWaitOnAHostWithoutDrainStatus(t *testing.T) {
-	t.Parallel()
-	h := startHost(t)
-	r := register(t, dial(t, h.address), own)
-	accepted(t, r)
-	start := time.Now()
-	if err := r.DrainAndWait(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if waited := time.Since(start); waited < 2*time.Second || !h.last("a").Draining {
-		t.Errorf("returned after %s with heartbeat %v", waited, h.last("a"))
-	}
-}

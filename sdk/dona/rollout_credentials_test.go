@@ -20,7 +20,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona/svidtest"
 )
 
-// The server is plain gRPC, as an older host is.
+// The server is plain gRPC, which does not select the protocol that marks the caller.
 func TestReconnectingCallerOfACanaryTellsTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := donatest.NewNetwork(t, donatest.Canary(1))

@@ -30,7 +30,6 @@ type sampleUse uint8
 const (
 	notSampled    sampleUse = iota
 	forComparison           // of the canary with stable
-	forTrial                // of a standby; the share is the standby's
 	forTest                 // of the old version, with a client that has just failed; always selected
 	forRepetition           // of a failed read, on the same variant; always selected
 	forMonitoring           // while no variants are being compared
@@ -114,7 +113,7 @@ func (p *Pick) selected() bool {
 func (a assignment) sample(route string) report.Sample {
 	return report.Sample{
 		Selected: true, Share: a.share, Client: a.client, Visitor: a.visitor,
-		Pinned: a.pinned, OpenPage: a.openPage, Trial: a.use == forTrial, Test: a.use == forTest, Route: route,
+		Pinned: a.pinned, OpenPage: a.openPage, Test: a.use == forTest, Route: route,
 		Repetition: a.use == forRepetition,
 	}
 }

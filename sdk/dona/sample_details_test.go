@@ -223,26 +223,6 @@ func TestSourceOfARequest(t *testing.T) {
 	}
 }
 
-func TestSamplesOfAStandbyTrial(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		snapshot := promotedWithStandby()
-		s := newSampledSite(t, snapshot, false, buildOf("v1"), buildOf("v2"))
-		c := s.client("192.0.2.1:1")
-		visitor, source := c.get("/", "User: a").GetVisitor(), c.get("/").GetSource()
-		snapshot.Weights[1].TrialBasisPoints = 10_000
-		s.Publish(snapshot)
-		if sample := c.get("/", "User: a"); !sample.GetTrial() || sample.Visitor != visitor || visitor == 0 {
-			t.Errorf("with a unit: %v", sample)
-		}
-		if sample := c.get("/"); !sample.GetTrial() || sample.Source != source || source == 0 {
-			t.Errorf("without a unit: %v", sample)
-		}
-		if sample := c.get("/app-v2.js", fromPage); sample.GetTrial() || c.response.Code != http.StatusOK {
-			t.Errorf("a file of the promoted variant got status %d and the sample %v", c.response.Code, sample)
-		}
-	})
-}
-
 func TestPageWithoutSticky(t *testing.T) {
 	for _, sticky := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

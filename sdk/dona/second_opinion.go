@@ -85,21 +85,13 @@ func (h *hop) fallbackOpinion(base http.RoundTripper, req *http.Request, resp *h
 	}
 	// Once a route has worked, its errors may come from a fix, which the old page would undo.
 	worked := slices.Contains(watch.GetWorkedRoutes(), classify.Hash(route)) || s.history.routes.Works(visits.Use{Variant: bake.Variant, Route: route})
+	// There is no watch while a rollout with another gate runs during the bake.
 	replace := watch == nil || watch.CoversUntried && !worked
 	if h.test != nil {
 		target, replace = h.test.ReadVariant, symptom != classify.Denied
 	}
-	resp, pair := h.ask(base, req, resp, target, replace)
+	resp, _ = h.ask(base, req, resp, target, replace)
 	h.readOnly = h.endpoint.Variant == target
-	if pair == nil || variant != bake.Variant || watch != nil {
-		return resp
-	}
-	// Hosts of 0.6.0 evaluate the totals instead of the samples.
-	pair.Route = route
-	if !s.rehearsal.routes.Works(route) && req.URL.Path != "/" { // a single client may know the path
-		pair.Route = classify.PrivateRoute(classify.Method(route), classify.Hash(route))
-	}
-	s.client.reporter.FallbackOpinion(s.name, bake.Variant, pair)
 	return resp
 }
 
@@ -126,7 +118,7 @@ func (h *hop) ask(base http.RoundTripper, req *http.Request, resp *http.Response
 	h.purpose, h.copied = purpose.Opinion, true
 	failure := h.failureOf(req, resp)
 	s.failures.Note(failure)
-	repeats := s.ingress.Load().watch != nil // older hosts have no use for it
+	repeats := s.ingress.Load().watch != nil // otherwise the hosts evaluate no samples
 	if repeats && s.failures.RepeatsFirst(failure.Page.Route) {
 		if better, worked := h.repeat(base, req, resp, replace); worked {
 			pick.Cancel()

@@ -37,8 +37,8 @@ func actionServer(variant string, posts *atomic.Int32) http.HandlerFunc {
 func TestServerActionOfAnotherTab(t *testing.T) {
 	script := http.Header{"Next-Action": {"id"}, "Sec-Fetch-Mode": {"cors"}}
 	form := http.Header{"Content-Type": {"multipart/form-data; boundary=a"}, "Sec-Fetch-Mode": {"navigate"}}
-	onTrial := promotedWithStandby()
-	onTrial.Weights[1].TrialBasisPoints = 1
+	readsTested := promotedWithStandby()
+	readsTested.RouteWatch = &donav1.RouteWatch{Tests: []*donav1.RouteTest{{Variant: "v2", ReadVariant: "v1"}}}
 	watched := promotedWithStandby()
 	watched.RouteWatch = &donav1.RouteWatch{}
 	for _, row := range []struct {
@@ -57,7 +57,7 @@ func TestServerActionOfAnotherTab(t *testing.T) {
 		{name: "the canary's own page", body: "v1", header: script, oneTab: true, want: "unknown, sent 1, blamed 1"},
 		{name: "large body", body: "v1 " + strings.Repeat("a", 64<<10), header: script, want: "unknown, sent 1, blamed 0"},
 		{name: "no body", header: script, snapshot: watched, want: "unknown, sent 1, blamed 0, noted"},
-		{name: "standby on trial", body: "v1", header: script, snapshot: onTrial, want: "unknown, sent 1, blamed 0"},
+		{name: "only reads are tested", body: "v1", header: script, snapshot: readsTested, want: "unknown, sent 1, blamed 0, noted"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var posts atomic.Int32

@@ -8,9 +8,6 @@ import (
 	"io/fs"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 	"github.com/dodona-project/dodona/sdk/internal/hosts"
@@ -18,8 +15,6 @@ import (
 
 // maxCallersRetry limits the backoff, because a server without its watch misses revocations.
 const maxCallersRetry = 2 * time.Second
-
-var errNoSharingService = errors.New("upgrade the host: this version does not send lists of callers")
 
 // openGate returns the gate of the client's own service, and starts to watch its list of callers.
 func (c *Client) openGate() (*mtls.Gate, error) {
@@ -100,9 +95,6 @@ func (w *callersWatcher) watch(ctx context.Context, h *host, reconnect *reconnec
 		c.note(h, nil)
 		w.problem = ""
 		w.use(list)
-	}
-	if status.Code(err) == codes.Unimplemented {
-		return errNoSharingService
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
 	"github.com/dodona-project/dodona/sdk/dona/internal/inspect"
@@ -62,8 +61,7 @@ type Service struct {
 type state struct {
 	program *decide.Program
 	stale   bool
-	trial   *donav1.VariantWeight // the standby that is being tried, or nil
-	silent  map[string]bool       // by endpoint ID
+	silent  map[string]bool // by endpoint ID
 
 	monitoring monitoring
 }

@@ -370,16 +370,16 @@ func TestCookieKeyOfARejectedSnapshotIsIgnored(t *testing.T) {
 	}
 }
 
-// An older host sends the same version without the timeout.
+// The timeout is outside the checksum, so it can differ for the same version.
 func TestUpstreamTimeoutOfAnUnchangedSnapshot(t *testing.T) {
 	h := startHost(t)
 	h.publish(checkout(7))
 	svc := dial(t, h.address).Service("checkout")
 	ready(t, svc)
-	upgraded := sealed(checkout(7))
-	upgraded.UpstreamTimeoutMs = 60_000
+	withTimeout := sealed(checkout(7))
+	withTimeout.UpstreamTimeoutMs = 60_000
 	h.mu.Lock()
-	h.frame = upgraded // for the next stream only
+	h.frame = withTimeout // for the next stream only
 	h.mu.Unlock()
 	h.cutStreams()
 	donatest.Until(t, "the timeout applies", func() bool { return dona.UpstreamTimeout(svc) == time.Minute })

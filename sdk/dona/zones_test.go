@@ -96,7 +96,7 @@ func TestZoneOptionOverridesTheEnvironment(t *testing.T) {
 	})
 }
 
-// Released clients verify the checksum without knowing zone plans.
+// Third-party clients verify the checksum without knowing zone plans.
 func TestZonePlansSurviveDeltasAndTheCacheOutsideTheChecksum(t *testing.T) {
 	next, base := zoned("v1-a"), zoned("v1-a")
 	base.Plan.ZonePlans = nil

@@ -63,7 +63,7 @@ func (p *Program) role(i int32) role {
 }
 
 // lastResortEndpoints adds the endpoints that are only a last resort, or marks them if the
-// host has listed them for older clients.
+// host has listed them for clients that ignore last_resort.
 func (c *compiler) lastResortEndpoints(loads *plan.Loads) {
 	for _, r := range c.p.resort.GetEndpoints() {
 		key, cause := r.GetEndpoint().GetId(), r.GetCause()

@@ -204,7 +204,7 @@ func (m *Matcher) add(v string, left *int) (wrong string) {
 		if parts == 0 {
 			return fmt.Sprintf("is %s: %s requires a semantic version of one to four numbers (17, 1.2.3, v1.2.3-rc.1)", quote(v), name(m.operator))
 		}
-		if full := semver.Normalize(v); full != v { // released clients cannot read it; package flagrule normalizes it
+		if full := semver.Normalize(v); full != v { // clients read only the full form, which package flagrule writes
 			return fmt.Sprintf("is %s: %s requires a semantic version in its full form; write %s", quote(v), name(m.operator), quote(full))
 		}
 		m.versions = append(m.versions, n)

@@ -50,7 +50,7 @@ func parseOffset(zone string) (time.Duration, bool) {
 // sinceMidnight converts a time that was parsed without a date.
 func sinceMidnight(t time.Time) time.Duration { return t.Sub(t.Truncate(24 * time.Hour)) }
 
-// parseTimeValue reads the value of a rule, which must have a form that every released
+// parseTimeValue reads the value of a rule, which must have a form that every
 // client reads: a date or an RFC 3339 time.
 func parseTimeValue(s string) (time.Time, bool) {
 	t, ok := parseTime(s)

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// ExtendedHashVersion marks an extended flag. Clients and hosts that do not know the
-	// extended fields do not know this version either, and so skip or reject the flag
+	// ExtendedHashVersion marks an extended flag. Third-party clients that do not know the
+	// extended fields do not know this version either, and so skip the flag
 	// instead of applying a part of it.
 	ExtendedHashVersion = 2
 

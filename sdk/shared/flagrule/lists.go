@@ -15,7 +15,7 @@ const (
 	// MaxListValues limits a long list: the values of an in or not_in condition.
 	MaxListValues = 100_000
 
-	// shortList is match.MaxValues, the limit of basic rules, other operators and older SDKs.
+	// shortList is match.MaxValues, the limit of basic rules and of the other operators.
 	shortList = 1_000
 
 	// summaryMark starts the value that Abridge puts in place of the omitted ones. It is
@@ -23,7 +23,7 @@ const (
 	summaryMark = "\xff"
 )
 
-// IsLong reports whether a condition has more values than older SDKs accept.
+// IsLong reports whether a condition has more values than a basic rule accepts.
 func IsLong(c *donav1.Condition) bool { return len(c.GetValues()) > shortList }
 
 // Abridge prepares a flag for display. If it has long lists, the result is a copy in which

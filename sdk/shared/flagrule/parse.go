@@ -127,7 +127,7 @@ func (s *scanner) comparison(c *donav1.Condition, attribute, hint string) {
 	}
 	if comparesVersions(c.Operator) {
 		for i, value := range c.Values {
-			c.Values[i] = semver.Normalize(value) // the form that released SDKs read
+			c.Values[i] = semver.Normalize(value) // the only form that clients read
 		}
 	}
 	if c.Operator != donav1.Condition_OPERATOR_BEFORE && c.Operator != donav1.Condition_OPERATOR_AFTER {

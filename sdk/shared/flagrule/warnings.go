@@ -35,12 +35,6 @@ func Warnings(f *donav1.FlagRule) (warnings []string) {
 	if hashed {
 		warnings = append(warnings, name+` hashes the attribute targetingKey, which is always missing with OpenFeature and OFREP; remove "by targetingKey" to hash the unit`)
 	}
-	if slices.ContainsFunc(conditions, IsLong) {
-		warnings = append(warnings, name+" has a list of more than 1,000 values, so SDKs up to 0.2.0 cannot evaluate it or the flags that depend on it")
-	}
-	if hasFourPartVersion(f) {
-		warnings = append(warnings, name+" has a version of four numbers, so SDKs before 0.3.0 treat it as invalid; write three numbers if you have such clients")
-	}
 	if text := cmp.Or(switchWarning(f), audienceWarning(f)); text != "" {
 		warnings = append(warnings, name+" "+text)
 	}

@@ -124,7 +124,7 @@ func (w *world) WatchCallers(_ *donav1.WatchCallersRequest, stream donav1.Sharin
 		list, changed := w.list, w.changed
 		w.mu.Unlock()
 		if list == nil {
-			return status.Error(codes.Unimplemented, "unknown service")
+			return status.Error(codes.Unavailable, "no list yet")
 		}
 		if err := stream.Send(list); err != nil {
 			return err

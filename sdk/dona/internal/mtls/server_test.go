@@ -156,7 +156,7 @@ func TestServerWithoutAListAdmitsNobody(t *testing.T) {
 		w.publish(nil)
 		w.start("pay", &dona.ServerConfig{HealthPaths: []string{"/healthz"}})
 		orders := w.caller("orders", dona.WithMTLS())
-		orders.await(w.unavailable() + "pay has not received its list of callers from a host, so it admits none: host " + w.address + ": upgrade the host")
+		orders.await(w.unavailable() + "pay has not received its list of callers from a host, so it admits none: host " + w.address + ": rpc error: code = Unavailable desc = no list yet")
 		if n := w.handled.Load(); n != 0 {
 			w.Errorf("%d calls have reached the handler", n)
 		}

@@ -20,7 +20,7 @@ import (
 // delayed runs a test with a reporter whose host asks for an hour's delay in every acknowledgement.
 func delayed(t *testing.T, test func(t *testing.T, r *report.Reporter, p *decide.Program, box *inbox)) {
 	synctest.Test(t, func(t *testing.T) {
-		box, p := &inbox{counts: true}, program(t)
+		box, p := &inbox{}, program(t)
 		r := report.New(report.Config{Interval: time.Second, AcceptDelay: true, Random: func() float64 { return 0.99 }, Log: slog.New(slog.DiscardHandler),
 			Send: func(ctx context.Context, try int, b *donav1.StatsBatch) (*donav1.ReportAck, error) {
 				ack, err := box.send(ctx, try, b)
@@ -157,7 +157,7 @@ func TestDelayedBatchIsRetriedSlowlyUntilACallFails(t *testing.T) {
 func TestExposuresSurviveAFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		back := time.Now().Add(time.Minute)
-		p, r := program(t), start(&inbox{counts: true, answer: func(n int) error {
+		p, r := program(t), start(&inbox{answer: func(n int) error {
 			if n > 0 && time.Now().Before(back) {
 				return status.Error(codes.Unavailable, "no host")
 			}

@@ -55,21 +55,10 @@ func (g *gather) groupExposures() {
 	g.exposed = len(g.groups)
 }
 
-// exposureItems returns the groups and, unless g.counted is set, one item per remaining unit.
-func (g *gather) exposureItems() (items []*donav1.Exposure) {
-	if g.counted {
-		g.groupExposures()
-	}
-	for i := range g.exposures.units {
-		x := &g.exposures.units[i]
-		digest := x.unit.digest()
-		x.each(func(group exposureGroup, unixMs int64) {
-			item := group.item(unixMs)
-			item.UnitDigest = digest[:]
-			items = append(items, item)
-		})
-	}
-	return slices.AppendSeq(items, maps.Values(g.groups))
+// exposureItems returns one item for each group.
+func (g *gather) exposureItems() []*donav1.Exposure {
+	g.groupExposures()
+	return slices.Collect(maps.Values(g.groups))
 }
 
 // mergedExposures returns how many exposures of b have no item of their own.

@@ -39,7 +39,6 @@ type gather struct {
 	audits    map[auditKey]*uint32
 	auditFrom int64 // the first second of the current auditPeriod
 	gap       bool  // an audit did not fit
-	counted   bool  // the host accepts exposure counts
 
 	prompt      bool                               // it has an item that must not be delayed
 	delayedFrom int64                              // the first second of the current delayedPeriod
@@ -174,7 +173,7 @@ func (g *gather) expose(e *event, now time.Time) (lost uint64) {
 	if e.missed == 0 && e.flag < 0 {
 		return 0
 	}
-	if g.counted && len(g.exposures.units) > 0 && g.exposed+bits.OnesCount64(e.missed) >= maxExposures {
+	if len(g.exposures.units) > 0 && g.exposed+bits.OnesCount64(e.missed) >= maxExposures {
 		g.groupExposures() // makes room while no host responds
 	}
 	k := exposureKey{e.program, e.who()}

@@ -161,13 +161,11 @@ func (r *Reporter) take() *donav1.StatsBatch {
 	}
 	delayed := !g.prompt && r.delay.services != nil
 	r.next, r.applied = r.emptyGather(), map[string]standing{}
-	r.next.counted = r.counted
 	r.mu.Unlock()
 	if g.gap {
 		r.gap.Store(true)
 	}
 	b := &donav1.StatsBatch{Open: open, FlagUses: uses, RoutingProblems: problems, Rehearsals: rehearsals, AcceptsDelay: r.cfg.AcceptDelay, Delayed: delayed}
-	g.counted = r.counted
 	busy := g.items() >= busyItems
 	g.fill(b, r.cfg.Caller)
 	if busy {
@@ -225,13 +223,8 @@ func (r *Reporter) deliver(b *donav1.StatsBatch) (renamed bool) {
 			r.noteAttended(b, ack)
 			r.noteDelay(b, ack)
 			lost := min(uint64(ack.GetDropped()), items)
-			uncounted := uint64(0)
-			if r.counted = ack.GetExposureCounts(); !r.counted && merged > 0 { // a failover to an older host
-				uncounted = min(merged, items-lost)
-				r.gap.Store(true)
-			}
-			r.reported.Add(items - lost - uncounted)
-			r.dropped.Add(lost + uncounted)
+			r.reported.Add(items - lost)
+			r.dropped.Add(lost)
 			if now := time.Now(); lost > 0 && now.Sub(r.told) >= tellPause {
 				r.told = now
 				r.cfg.Log.Warn("host dropped report items; check for a long outage, clock skew, or a deleted service or variant", "items", lost, "of", items)

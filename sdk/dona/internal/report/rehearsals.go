@@ -39,16 +39,6 @@ func (r *Reporter) Opinion(service, canary string, version uint64, o *donav1.Rou
 	})
 }
 
-// FallbackOpinion reports the fallback's response to a request that failed on a baking variant.
-func (r *Reporter) FallbackOpinion(service, variant string, o *donav1.RouteOpinions) {
-	r.editRehearsal(service, func(report *donav1.RehearsalReport) {
-		if report.BakingVariant != variant {
-			report.BakingVariant, report.FallbackOpinions = variant, nil
-		}
-		report.FallbackOpinions = addOpinion(report.FallbackOpinions, o)
-	})
-}
-
 func addOpinion(all []*donav1.RouteOpinions, o *donav1.RouteOpinions) []*donav1.RouteOpinions {
 	at := slices.IndexFunc(all, func(other *donav1.RouteOpinions) bool {
 		return other.Route == o.Route && other.Query == o.Query

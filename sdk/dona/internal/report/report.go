@@ -89,7 +89,6 @@ type Reporter struct {
 	sent       chan struct{} // the sender has ended
 	told       time.Time     // when it was last said that a host did not count items; of the sender alone
 	warnedFull time.Time     // when drops during retries were last logged; used only by the sender
-	counted    bool          // the last host to answer accepts exposure counts; used only by the sender
 	spare      *gather       // emptied for reuse, or nil; used only by the sender
 	sendCtx    context.Context
 	sendCancel context.CancelCauseFunc

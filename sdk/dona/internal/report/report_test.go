@@ -3,10 +3,10 @@ package report_test
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"strings"
 	"sync"
 	"testing"
@@ -32,7 +32,6 @@ type inbox struct {
 	tries   []int
 	answer  func(n int) error // to the n-th attempt, from 0
 	dropped uint32            // of each batch
-	counts  bool              // it accepts exposure counts
 }
 
 func (i *inbox) send(_ context.Context, try int, b *donav1.StatsBatch) (*donav1.ReportAck, error) {
@@ -44,7 +43,7 @@ func (i *inbox) send(_ context.Context, try int, b *donav1.StatsBatch) (*donav1.
 			return nil, err
 		}
 	}
-	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: i.dropped, ExposureCounts: i.counts}, nil
+	return &donav1.ReportAck{AcceptedSequence: b.Sequence, Dropped: i.dropped}, nil
 }
 
 func (i *inbox) all() []*donav1.StatsBatch {
@@ -70,18 +69,11 @@ func program(t testing.TB) *decide.Program {
 	return p
 }
 
-func TestExposureCountsAreNegotiated(t *testing.T) {
+func TestExposuresAreSentAsCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box, p := &inbox{}, program(t)
 		r := start(box)
-		for i, step := range []struct {
-			newHost bool
-			items   int
-			dropped uint64
-		}{{true, 20, 0}, {true, 2, 0}, {false, 2, 18}, {false, 20, 18}} {
-			box.mu.Lock()
-			box.counts = step.newHost
-			box.mu.Unlock()
+		for i := range 2 {
 			for n := range 20 {
 				unit := fmt.Sprint("user-", n%10)
 				res := p.Decide(&decide.Request{Unit: unit})
@@ -90,10 +82,10 @@ func TestExposureCountsAreNegotiated(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			items, total := box.all()[i].Exposures, uint32(0)
 			for _, e := range items {
-				total += max(e.Count, 1)
+				total += e.Count
 			}
-			if len(items) != step.items || total != 20 || r.Stats().Dropped != step.dropped {
-				t.Errorf("batch %d: %d exposures in %d items, %+v, want %+v", i, total, len(items), r.Stats(), step)
+			if len(items) != 2 || total != 20 || r.Stats().Dropped != 0 {
+				t.Errorf("batch %d: %d exposures in %d items, want 20 in 2; %+v", i, total, len(items), r.Stats())
 			}
 		}
 		if err := r.Close(t.Context()); err != nil {
@@ -198,20 +190,12 @@ func TestFolding(t *testing.T) {
 		if c := calls["b"].Code; len(c) != 32 || strings.Contains(c, "\n") {
 			t.Errorf("code %q", c)
 		}
-		seen := map[string]int{}
+		units := map[string]uint32{}
 		for _, e := range b.Exposures {
-			seen[fmt.Sprintf("%s %s %s %x", e.Flag, e.Variant, e.Reason, e.UnitDigest)]++
+			units[fmt.Sprintf("%s %s %s", e.Flag, e.Variant, e.Reason)] += e.Count
 		}
-		for _, unit := range []string{"user-1", long} {
-			sum := sha256.Sum256([]byte(unit))
-			for _, want := range []string{"off  REASON_DEFAULT", "on v2 REASON_SPLIT"} {
-				if seen[fmt.Sprintf("%s %x", want, sum)] != 1 {
-					t.Errorf("no exposure %q of %.10q in %v", want, unit, seen)
-				}
-			}
-		}
-		if len(b.Exposures) != 4 {
-			t.Errorf("%d exposures, want 4", len(b.Exposures))
+		if want := map[string]uint32{"off  REASON_DEFAULT": 2, "on v2 REASON_SPLIT": 2}; !maps.Equal(units, want) {
+			t.Errorf("exposed units %v, want %v", units, want)
 		}
 		for _, a := range b.Audits {
 			switch a.Decision {

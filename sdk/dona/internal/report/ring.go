@@ -70,14 +70,6 @@ func (e *event) who() (u unit) {
 	return u
 }
 
-// digest returns the SHA-256 of the unit.
-func (u *unit) digest() [sha256.Size]byte {
-	if u.len < 0 {
-		return [sha256.Size]byte(u.text[:sha256.Size])
-	}
-	return sha256.Sum256(u.text[:u.len])
-}
-
 // ring is a bounded queue for many writers and one reader, without locks. The slot
 // of position n has turn n+1 once it is filled. The reader frees slots in batches, so
 // that writers do not compete for the cache lines it is reading. A writer that finds

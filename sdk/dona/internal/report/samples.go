@@ -25,7 +25,7 @@ type Sample struct {
 
 	Selected bool // false = the call has no sample
 
-	Pinned, Empty, ForeignAsset, Trial                  bool
+	Pinned, Empty, ForeignAsset                         bool
 	Missing, GraphQLErrors, PageWithoutSticky, OpenPage bool
 	AnonymousRead, WorksOnStable, WorkedForClient       bool
 	Credentials, Test, Uncounted, SharedRoute           bool
@@ -69,7 +69,7 @@ func (r *Reporter) addSample(call sampledCall) bool {
 func (s Sample) proto() *donav1.CallSample {
 	return &donav1.CallSample{
 		BasisPoints: uint32(s.Share), Client: s.Client, Route: clean(s.Route, classify.MaxRouteLen),
-		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.Redirect == classify.ToItself, ForeignAsset: s.ForeignAsset, Trial: s.Trial,
+		Pinned: s.Pinned, Empty: s.Empty, RedirectLoop: s.Redirect == classify.ToItself, ForeignAsset: s.ForeignAsset,
 		Missing: s.Missing, GraphqlErrors: s.GraphQLErrors, Visitor: s.Visitor, Source: s.Source, PageWithoutSticky: s.PageWithoutSticky,
 		OpenPage: s.OpenPage, Query: s.Query, Redirect: s.Redirect, RedirectRoute: s.RedirectRoute,
 		AnonymousRead: s.AnonymousRead, WorksOnStable: s.WorksOnStable, WorkedForClient: s.WorkedForClient,

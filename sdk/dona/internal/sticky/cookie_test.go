@@ -13,7 +13,7 @@ import (
 func TestStickyFieldsKeepTheirFormat(t *testing.T) {
 	const (
 		unit = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
-		tag  = "4b5e57f69db0d4a5f252eab4386a" // as release 0.4.0 computes them
+		tag  = "4b5e57f69db0d4a5f252eab4386a" // as browsers have stored them
 		pin  = "r4b5e57f6-1gm40sl-1gc2yg-8a3ea9ee3a27514830f9"
 	)
 	s := NewSigner("web")

@@ -10,7 +10,7 @@ import (
 
 // A pin is a field of the sticky cookie that names the visitor's endpoint in one variant:
 // rSERVICE-VARIANT-ENDPOINT-SIGNATURE. The first three parts are hashes, so that a request
-// verifies only one signature. Older proxies keep pins, as if they were tags of other services.
+// verifies only one signature.
 const (
 	pinMark        = "r"
 	maxServicePins = 2

@@ -57,7 +57,7 @@ type keyedHMAC struct {
 	buffer []byte
 }
 
-// processKey is used while a service's snapshot has no key, as from an older host.
+// processKey is used while a service's snapshot has no key.
 var processKey = &signingKey{key: []byte(rand.Text())}
 
 // sign signs the concatenation of the parts.
