@@ -23,7 +23,7 @@ import (
 type fakeHost struct {
 	donav1.UnimplementedControlPlaneServer
 	donav1.UnimplementedHostAdminServer
-	donav1.UnimplementedInsightsServer
+	donav1.UnimplementedFlagsServer
 	controlplanev1.UnimplementedPoolAdminServer
 
 	address string
@@ -60,7 +60,7 @@ func newFakeHost(t testing.TB) *fakeHost {
 	f.server = server
 	donav1.RegisterControlPlaneServer(server, f)
 	donav1.RegisterHostAdminServer(server, f)
-	donav1.RegisterInsightsServer(server, f)
+	donav1.RegisterFlagsServer(server, f)
 	controlplanev1.RegisterPoolAdminServer(server, f)
 	done := make(chan struct{})
 	go func() {
@@ -207,16 +207,19 @@ func (f *fakeHost) SetServicePolicy(_ context.Context, r *donav1.SetServicePolic
 	return &donav1.Empty{}, nil
 }
 
-// Explain ignores caller_region, as a host of 0.8.0 does.
-func (f *fakeHost) Explain(context.Context, *donav1.ExplainRequest) (*donav1.ExplainReply, error) {
-	return &donav1.ExplainReply{Version: f.version, Decision: "only_variant"}, nil
+// ListFlags returns no owners or descriptions.
+func (f *fakeHost) ListFlags(context.Context, *donav1.ListFlagsRequest) (*donav1.ListFlagsReply, error) {
+	return &donav1.ListFlagsReply{}, nil
 }
 
 func (f *fakeHost) StartRollout(_ context.Context, r *donav1.StartRolloutRequest) (*donav1.Empty, error) {
 	s := f.service(r.GetService())
 	s.Rollout = &donav1.RolloutStatus{
 		Id: "r-1", Service: r.GetService(), CanaryVariant: r.GetCanaryVariant(), StableVariant: r.GetStableVariant(),
-		State: donav1.RolloutStatus_STATE_PENDING, Steps: r.GetSteps(), Reason: "waits for an endpoint of " + r.GetCanaryVariant(),
+		State: donav1.RolloutStatus_STATE_PENDING, Reason: "waits for an endpoint of " + r.GetCanaryVariant(),
+	}
+	for _, step := range r.GetSchedule() {
+		s.Rollout.Steps = append(s.Rollout.Steps, step.BasisPoints/100)
 	}
 	return &donav1.Empty{}, nil
 }

@@ -11,10 +11,9 @@ import (
 func (s Style) experience(reply *donav1.StatusReply) (lines []string) {
 	h := reply.GetHealth()
 	switch {
-	case h == nil: // an older host
-	case h.Failing:
+	case h.GetFailing():
 		lines = append(lines, s.Warn("FAILING: "+Clean(h.Summary)))
-	default:
+	case h.GetSummary() != "":
 		lines = append(lines, Clean(h.Summary))
 	}
 	for _, cause := range h.GetCauses() {

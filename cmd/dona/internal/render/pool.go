@@ -209,20 +209,15 @@ func DrainLine(d *controlplanev1.DrainTicket) string {
 
 // Import says what an import did.
 func Import(r *controlplanev1.ImportProxiesResponse) []string {
-	lines := []string{fmt.Sprintf("%d added, %d refreshed, %d rejected", r.GetAdded(), r.GetRefreshed(), RejectedLines(r))}
+	lines := []string{fmt.Sprintf("%d added, %d refreshed, %d rejected", r.GetAdded(), r.GetRefreshed(), r.GetRejectedTotal())}
 	lines = appendLayout(lines, r.GetLayout())
 	for _, text := range r.GetRejected() {
 		lines = append(lines, "  "+Clean(text))
 	}
-	if more := RejectedLines(r) - len(r.GetRejected()); more > 0 {
+	if more := int(r.GetRejectedTotal()) - len(r.GetRejected()); more > 0 {
 		lines = append(lines, fmt.Sprintf("  and %d more", more))
 	}
 	return lines
-}
-
-// RejectedLines counts the rejected lines of an import. An older host only lists them.
-func RejectedLines(r *controlplanev1.ImportProxiesResponse) int {
-	return max(int(r.GetRejectedTotal()), len(r.GetRejected()))
 }
 
 // Extraction lists what was given, with its credentials: that is what it is for.

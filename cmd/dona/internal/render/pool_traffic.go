@@ -25,7 +25,7 @@ func (s Style) PoolTraffic(req *controlplanev1.GetTrafficRequest, r *controlplan
 		lines = append(lines, s.Warn("warning")+fmt.Sprintf(" up to %s may be missing, because their reports were dropped", count(int(n), "request")))
 	}
 	if n := r.GetIncompleteRequests(); n > 0 {
-		lines = append(lines, s.Warn("warning")+fmt.Sprintf(" %s came from gateways that report no clients, bytes or failed requests; upgrade them", count(int(n), "request")))
+		lines = append(lines, s.Warn("warning")+fmt.Sprintf(" %s came from gateways that report no clients, bytes or failed requests", count(int(n), "request")))
 	}
 	if len(r.GetUpstreams())+len(r.GetRefusals()) == 0 {
 		return append(lines, "No gateway has reported a request. A tunnel is counted when it closes.")

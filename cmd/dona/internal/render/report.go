@@ -126,7 +126,7 @@ func newReport(d *donav1.RolloutDetail, quote func(string) string) *report {
 		all = totalsOf(d)
 	}
 	compareRows(traffic, "All routes", all)
-	compareRows(traffic, "xDS and older callers", d.GetComparison().GetUnidentified())
+	compareRows(traffic, "xDS and third-party callers", d.GetComparison().GetUnidentified())
 	for _, route := range slices.Concat(d.GetComparison().GetRoutes(), d.GetComparison().GetRejectedRoutes()) {
 		compareRows(traffic, quote(route.GetRoute()), route)
 	}

@@ -7,7 +7,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// This file has the part of a report about the traffic after the promotion. Hosts up to 0.8.0 send none.
+// This file has the part of a report about the traffic after the promotion.
 
 // promotedFact marks the promotion, and sums up the traffic since. It is empty without that traffic.
 func promotedFact(d *donav1.RolloutDetail, quote func(string) string) string {

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -71,11 +70,13 @@ func TestLineOfTheCompareGate(t *testing.T) {
 	expect := func(detail string, times int) {
 		t.Helper()
 		check.Detail = detail
-		if line := Line(Rollout{Status: oldtexttest.Received(st)}); strings.Count(line, detail) != times {
+		if line := Line(Rollout{Status: st}); strings.Count(line, detail) != times {
 			t.Errorf("want %q %d times in %q", detail, times, line)
 		}
 	}
+	check.Cause = donav1.AnalysisResult_CAUSE_EARLIER_STEP
 	expect("stale: measured in another step", 0)
+	check.Cause = donav1.AnalysisResult_CAUSE_OTHER
 	expect(found, 1)
 	st.State, st.Reason, check.Verdict = donav1.RolloutStatus_STATE_ROLLED_BACK, found, donav1.Verdict_VERDICT_BREACH
 	expect(found, 1)

@@ -176,7 +176,7 @@ func notProvable(chains []attestset.Chain, hasNonce bool) []string {
 		"That no caller ran out of contact with Dodona for the whole period. One that lost contact earlier, and never returned, appears in no gap here.",
 		"Where other traffic went. Databases, queues, logs, third parties and direct connections do not use Dodona, and are not covered.",
 		"Where Dodona's own requests went. Its health probes and its rehearsals of new versions are not counted, and boundaries do not restrict them. Its proxies' previews and probes are not counted either.",
-		"That Dodona was not downgraded. While all of its servers run version 0.8.0 or earlier, boundaries do not apply, and nothing records that.",
+		"That Dodona was not downgraded. While all of its servers run a version without regions, boundaries do not apply, and nothing records that.",
 		"That a network is physically where its region's name says. That requires evidence from the provider.",
 		"That an address still belonged to the instance that registered it when a call arrived.",
 		"That every customer entered through the right region. A boundary applies from the first caller inside it, so a request that arrived elsewhere is not restricted.",

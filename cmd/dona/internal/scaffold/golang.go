@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"strconv"
@@ -21,13 +20,6 @@ const Module = "github.com/dodona-project/dodona"
 
 // sdkDir is where a Go plugin without a checkout has its copy of the SDK.
 const sdkDir = "third_party/dodona"
-
-// OldSDK reports whether the checkout predates plugin.Replay and plugin.CheckError, which the
-// templates then omit.
-func (o Options) OldSDK() bool {
-	_, err := os.Stat(filepath.Join(o.Checkout, "sdk", "plugin", "check_error.go"))
-	return o.Checkout != "" && err != nil
-}
 
 // addGo adds a Go module that will be written to target.
 func (p *project) addGo(target string) {

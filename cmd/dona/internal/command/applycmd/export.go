@@ -39,7 +39,7 @@ func exportCommand(a *cliapp.App) *cobra.Command {
 				return err
 			}
 			if strings.Contains(reply.Content, "'***'") {
-				a.Warnf("secrets are masked, so this export cannot restore a lost service; that requires --include-secrets and a host newer than 0.3.0")
+				a.Warnf("secrets are masked, so this export cannot restore a lost service; that requires --include-secrets")
 			}
 			if len(reply.Content) > maxServiceFiles {
 				a.Warnf("the export has %d bytes, and one apply accepts %d; to apply it, split it at the --- lines or move ID lists to files", len(reply.Content), maxServiceFiles)

@@ -166,7 +166,7 @@ func (r fetchResult) warnings(prefix string) (lines []string) {
 		lines = append(lines, "warning: "+prefix+render.Clean(r.Omitted))
 	}
 	if r.MissingEvidence > 0 {
-		lines = append(lines, fmt.Sprintf("warning: %sthe host did not return %d of the evidence items; it may need an upgrade", prefix, r.MissingEvidence))
+		lines = append(lines, fmt.Sprintf("warning: %sthe host did not return %d of the evidence items", prefix, r.MissingEvidence))
 	}
 	return lines
 }

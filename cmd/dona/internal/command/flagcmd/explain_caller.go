@@ -29,10 +29,6 @@ func (f *explainFlags) callerRequest(service string, attributes map[string]any) 
 // explainForCaller returns the host's decision, and the boundary that restricted it.
 func explainForCaller(c *cliapp.Conn, request *donav1.ExplainRequest) (trace *decide.Trace, boundary string, err error) {
 	reply, err := cliapp.Call(c, "explanation of "+request.Service, donav1.NewInsightsClient(c.GRPC).Explain, request)
-	ignored := err == nil && reply.CallerRegion != request.CallerRegion
-	if ignored || cliapp.HasKind(err, "UNIMPLEMENTED") {
-		return nil, "", cliapp.Failf("UNIMPLEMENTED", "the host at %s does not support --caller-region; upgrade it to 0.9.0 or later", c.Target)
-	}
 	if err != nil {
 		return nil, "", err
 	}

@@ -6,10 +6,8 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -56,18 +54,12 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 		return nil, err
 	}
 	request.Info, err = o.editedInfo(c, service, key)
-	if err != nil && rule.Disabled && !old.GetDisabled() && !o.setsInfo() { // a reason must not block a kill switch
-		a.Warnf("the reason may not be recorded: %v", err)
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	rule.Version = 0
 	flagrule.Mark(rule)
 	if err := writeFlag(c, request, old, o.changed("disabled")); err != nil {
-		var f *cliapp.Error
-		if errors.As(err, &f) && rule.Extended && (strings.Contains(f.Message, "rule.hash_version") || strings.Contains(f.Message, "rule.flag")) {
-			f.Message += "; this host does not support value flags, segments or extended rules: upgrade it or use another host"
-		}
 		return nil, err
 	}
 	if reply, err = c.StatusIfExists(service); err != nil {
@@ -80,17 +72,14 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 	warnAboutTypo(a, c, reply.Config, old, now)
 	warnAboutDefinition(a, now)
 	if flagrule.Routes(now) {
-		warnAboutRouting(a, old, now, reply.Config.Endpoints)
+		warnAboutRouting(a, now, reply.Config.Endpoints)
 		warnAboutXDS(a, reply.Warnings, key)
 	}
 	var details []string
-	if request.Info != nil { // the connection may have moved to an older host
-		detail, err := flagDetail(c, "the description, owner and server-only setting may not be stored", service, key)
+	if request.Info != nil {
+		detail, err := flagDetail(c, "details of "+flagrule.Describe(key), service, key)
 		if err != nil {
 			return nil, err
-		}
-		if !proto.Equal(detail.GetInfo(), request.Info) {
-			return nil, cliapp.Failf("ABORTED", "%s was set, but its description, owner or server-only setting is not as requested; try again", flagrule.Describe(key))
 		}
 		details = a.Style().FlagDetails(detail)
 	}
@@ -107,9 +96,6 @@ func findFlag(flags []*donav1.FlagRule, key string) *donav1.FlagRule {
 func deleteCommand(a *cliapp.App, s subject) *cobra.Command {
 	request := &donav1.SetFlagRequest{Delete: true}
 	cmd := s.command(a, "delete", "Delete a %s", func(c *cliapp.Conn, service, key string) error {
-		if err := checkReason(c, service, request.Reason); err != nil {
-			return err
-		}
 		request.Rule = &donav1.FlagRule{Service: service, Flag: key}
 		return cliapp.CallAndPrint(c, flagrule.Describe(key), c.Control.SetFlag, request, func(*donav1.Empty) []string {
 			return []string{"deleted " + flagrule.Describe(key) + " of " + service}
@@ -133,7 +119,7 @@ func listCommand(a *cliapp.App, s subject) *cobra.Command {
 				return err
 			}
 			details, err := flagDetails(c, "list", args[0])
-			if err != nil && !cliapp.HasKind(err, "UNIMPLEMENTED") {
+			if err != nil {
 				return err
 			}
 			flags, exposures := reply.GetConfig().GetFlags(), reply.GetExposures()

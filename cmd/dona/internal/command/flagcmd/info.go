@@ -37,7 +37,7 @@ func (o *writeOptions) setsInfo() bool {
 // editedInfo applies the options to the stored FlagInfo. It returns nil if none changes it.
 func (o *writeOptions) editedInfo(c *cliapp.Conn, service, key string) (*donav1.FlagInfo, error) {
 	if !o.setsInfo() {
-		return nil, checkReason(c, service, o.reason)
+		return nil, nil
 	}
 	detail, err := flagDetail(c, "--description, --owner or --server-only", service, key)
 	info := cmp.Or(detail.GetInfo(), &donav1.FlagInfo{})
@@ -51,14 +51,6 @@ func (o *writeOptions) editedInfo(c *cliapp.Conn, service, key string) (*donav1.
 		info.ServerOnly = o.info.ServerOnly
 	}
 	return info, err
-}
-
-// checkReason fails if the host is too old to store a reason, which it would silently ignore.
-func checkReason(c *cliapp.Conn, service, reason string) (err error) {
-	if reason != "" {
-		_, err = flagDetails(c, "--reason", service)
-	}
-	return err
 }
 
 // flagDetails returns none for a service that does not exist.

@@ -28,7 +28,7 @@ func writeFlag(c *cliapp.Conn, request *donav1.SetFlagRequest, old *donav1.FlagR
 	switch {
 	case repeats && !explicit:
 		detail, err := flagDetail(c, "flag set", rule.Service, rule.Flag)
-		if err != nil && !cliapp.HasKind(err, "UNIMPLEMENTED") {
+		if err != nil {
 			return err
 		}
 		request = proto.CloneOf(request)

@@ -68,16 +68,13 @@ func warnAboutDefinition(a *cliapp.App, f *donav1.FlagRule) {
 	}
 }
 
-func warnAboutRouting(a *cliapp.App, old, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {
+func warnAboutRouting(a *cliapp.App, now *donav1.FlagRule, endpoints []*donav1.Endpoint) {
 	missing := slices.DeleteFunc(flagrule.Selects(now), func(variant string) bool {
 		return slices.ContainsFunc(endpoints, func(e *donav1.Endpoint) bool { return e.Variant == variant })
 	})
 	if len(missing) > 0 {
 		a.Warnf("flag %s routes to a variant without endpoints: %s. To return a value instead, delete the flag and create it with --type",
 			now.Flag, strings.Join(missing, ", "))
-	}
-	if now.Extended && !old.GetExtended() {
-		a.Warnf("flag %s uses extended rules, so older SDKs skip the whole flag", now.Flag)
 	}
 }
 

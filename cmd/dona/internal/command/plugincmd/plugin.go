@@ -117,7 +117,7 @@ this command does not cancel the reload. The default --timeout is one minute.` +
 				if len(st.GetMembers()) > 0 {
 					lines = append(lines, a.Style().PluginMembers(st.GetMembers())...)
 				} else if strings.Contains(c.Target, ",") {
-					a.Warnf("only one host was reloaded: it has no running peers, or is older than this CLI")
+					a.Warnf("only one host was reloaded: it has no running peers")
 				}
 				running := slices.DeleteFunc(slices.Clone(st.GetMembers()), (*donav1.PluginMember).GetGone)
 				if down := len(st.GetMembers()) - len(running); down > 0 {

@@ -239,7 +239,7 @@ line was imported. A line with credentials rejects the whole list; use a file so
 				if err := a.Print(reply, func() []string { return render.Import(reply) }); err != nil {
 					return err
 				}
-				if n := render.RejectedLines(reply); n > 0 && reply.GetAdded()+reply.GetRefreshed() == 0 {
+				if n := reply.GetRejectedTotal(); n > 0 && reply.GetAdded()+reply.GetRefreshed() == 0 {
 					return a.FailAfterResultf("INVALID_ARGUMENT", "imported 0 of %d lines", n)
 				}
 				return nil

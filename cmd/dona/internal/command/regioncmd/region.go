@@ -46,7 +46,7 @@ endpoint would be excluded, the command lists them, changes nothing and exits 4.
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				change, err := cliapp.Call(c, "region "+request.Name, donav1.NewRegionsClient(c.GRPC).SetRegion, request)
 				if err != nil {
-					return explainOldHost(c, err)
+					return err
 				}
 				if !f.clearNetworks {
 					warnAboutDroppedNetworks(a, change)
@@ -113,7 +113,7 @@ own callers may use any region. The effect is checked as for "dona region set".`
 			request := &donav1.DeleteRegionRequest{Name: args[0], Force: f.force, DryRun: f.dryRun}
 			change, err := cliapp.Call(c, "region "+request.Name, donav1.NewRegionsClient(c.GRPC).DeleteRegion, request)
 			if err != nil {
-				return explainOldHost(c, err)
+				return err
 			}
 			return f.report(a, change)
 		}),
@@ -128,7 +128,7 @@ func listCommand(a *cliapp.App) *cobra.Command {
 		Short: "List the regions, and the services that are exempt from boundaries",
 		Args:  cliapp.Args(),
 		RunE: a.RunWithHost(func(c *cliapp.Conn, _ []string) error {
-			return explainOldHost(c, cliapp.CallAndPrint(c, "regions", donav1.NewRegionsClient(c.GRPC).ListRegions, &donav1.ListRegionsRequest{}, a.Style().Regions))
+			return cliapp.CallAndPrint(c, "regions", donav1.NewRegionsClient(c.GRPC).ListRegions, &donav1.ListRegionsRequest{}, a.Style().Regions)
 		}),
 	}
 }
@@ -157,12 +157,4 @@ func (f *changeFlags) report(a *cliapp.App, change *donav1.RegionChange) error {
 		refused.Kind = cliapp.KindReported
 	}
 	return refused
-}
-
-// explainOldHost names the version that a host without the Regions service requires.
-func explainOldHost(c *cliapp.Conn, err error) error {
-	if cliapp.HasKind(err, "UNIMPLEMENTED") {
-		return cliapp.Failf("UNIMPLEMENTED", "the host at %s does not support regions; upgrade every host to 0.9.0 or later, and check that this is its gRPC port", c.Target)
-	}
-	return err
 }

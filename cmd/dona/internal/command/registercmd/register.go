@@ -28,7 +28,6 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/server/register"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/childproc"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 // Command returns dona register.
@@ -62,11 +61,6 @@ and then stops the command. Each further signal skips the current wait.`,
 			defer w.Close()
 			if err := checkHandshake(ctx, a, w); err != nil {
 				return err
-			}
-			if o.release != "" { // only for the warning about an older host
-				defer background(ctx, func(ctx context.Context) {
-					followVariant(ctx, a, w, o.Endpoint, func(*donav1.VariantStatus) bool { return true })
-				})()
 			}
 			return o.supervise(ctx, w, func(code int) int { return code })
 		},

@@ -150,12 +150,6 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 			stop(err)
 		}
 	})()
-	defer background(ctx, func(ctx context.Context) {
-		if c, err := a.Dial(ctx, cliapp.TransportCredentials(w.Identity)); err == nil { // followVariant reports this error
-			defer c.Close()
-			warnAboutIgnoredFlags(ctx, c.GRPC, w.Log, o.Endpoint)
-		}
-	})()
 	done := func(verdict error) {
 		defer stop(verdict)
 		if o.doneFile == "" {

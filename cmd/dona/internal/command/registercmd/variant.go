@@ -21,8 +21,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
-// rejectedRetry is the wait after a host has rejected the watch. An upgrade or a renewed
-// certificate can fix that.
+// rejectedRetry is the wait after a host has rejected the watch. A renewed certificate can fix that.
 const rejectedRetry = 10 * time.Second
 
 // expiredRetry is the wait after the connection's certificate has expired.
@@ -37,16 +36,13 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 			err = c.FollowVariant(e.Service, e.Variant, onStatus)
 			c.Close()
 		}
-		switch code := status.Code(err); {
-		case err == nil || ctx.Err() != nil:
+		if err == nil || ctx.Err() != nil {
 			return
-		case code == logged:
-		case code == codes.Unimplemented:
-			w.Log.Warn("the host is too old for automatic rollouts and --release; the application runs until you stop it")
-		default:
+		}
+		if code := status.Code(err); code != logged {
+			logged = code
 			w.Log.Warn("cannot watch the variant; the application keeps running", "error", err)
 		}
-		logged = status.Code(err)
 		wait := rejectedRetry
 		if reason.Of(err) == reason.StaleCertificate { // the next connection has the renewed one
 			wait = expiredRetry
@@ -64,7 +60,7 @@ func progress(log *slog.Logger, rehearse bool, stop context.CancelCauseFunc) fun
 	var warnings render.Warned
 	var warned bool
 	warnNoRehearsal := sync.OnceFunc(func() {
-		log.Warn("the rollout runs without a rehearsal despite --rehearse; upgrade hosts older than 0.5.0, or check the service's rehearse setting")
+		log.Warn("the rollout runs without a rehearsal despite --rehearse; check the service's rehearse setting")
 	})
 	return func(v *donav1.VariantStatus) bool {
 		if v.GetState() == donav1.VariantStatus_STATE_UNKNOWN {

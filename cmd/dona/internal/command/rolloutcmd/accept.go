@@ -2,7 +2,6 @@ package rolloutcmd
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -80,9 +78,7 @@ func checkNames(cmd *cobra.Command, flags ...string) error {
 
 func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest) error {
 	st, err := cliapp.Call(c, "accept "+request.Service, c.Control.ControlRollout, request)
-	if errors.Is(err, reason.UnknownAction) {
-		return cliapp.Failf("UNIMPLEMENTED", "the host at %s has no compare gate, which requires 0.4.0; to release the variant again, use dona rollout lift", c.Target)
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	variant, rollout := cmp.Or(request.Variant, st.GetCanaryVariant()), st
@@ -120,15 +116,12 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 
 // warnAboutAccepted reports differences that cover too much or too little. rollout may be nil.
 func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout *donav1.RolloutStatus) {
-	oldHost := rollout != nil && len(rollout.Accepted) == 0
 	for _, difference := range accepted {
 		switch {
 		case !strings.Contains(difference, ":") && difference != comparison.Migration:
 			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
 		case lacksCheck(rollout, difference):
 			a.Warnf("%s names no check of the rollout of %s", limits.Quote(difference), variant)
-		case oldHost && strings.HasSuffix(difference, classify.AnyBelow):
-			a.Warnf("the host ignores the prefix %s, which requires 0.6.0; name each route, or upgrade the host", limits.Quote(difference))
 		}
 	}
 	if remaining := rollout.GetDifferences(); len(remaining) > 0 {

@@ -1,7 +1,6 @@
 package rolloutcmd
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -132,14 +131,10 @@ func (f *startFlags) has(name string) bool {
 }
 
 func startDeployment(a *cliapp.App, c *cliapp.Conn, service string, request *donav1.StartDeploymentRequest, f *deployFlags) error {
-	settings := cmp.Or(request.Canary, &donav1.StartRolloutRequest{MinCapacityPercent: request.MinCapacityPercent, StandbySeconds: request.StandbySeconds})
-	warnAboutChecks(a, settings)
-	if err := requireSupport(c, service, settings); err != nil {
-		return err
-	}
+	warnAboutChecks(a, request.Canary)
 	d, err := cliapp.Call(c, "deployment of "+service, c.Control.StartDeployment, request)
 	if err != nil {
-		return explainOldHost(c, err)
+		return err
 	}
 	if !f.watch {
 		return a.Print(d, func() []string { return []string{render.DeploymentLine(service, d)} })

@@ -88,14 +88,12 @@ func isSiteURL(text string) bool {
 func (o *previewOptions) run(a *cliapp.App, c *cliapp.Conn, service string) error {
 	request := &donav1.CreatePreviewRequest{Service: service, Variant: o.variant}
 	p, err := cliapp.Call(c, "preview "+service, donav1.NewPreviewsClient(c.GRPC).CreatePreview, request)
-	switch {
-	case cliapp.HasKind(err, "UNIMPLEMENTED"):
-		return cliapp.Failf("UNIMPLEMENTED", "the host at %s has no previews, which require 0.6.0; upgrade the hosts and the proxies", c.Target)
-	case err != nil:
+	if err != nil {
 		return err
-	case p.OlderCallers > 0 && !o.allowOlderCallers:
+	}
+	if p.OlderCallers > 0 && !o.allowOlderCallers {
 		return cliapp.Failf("FAILED_PRECONDITION", "%s has callers without preview support (%d), which could send a test to stable; "+
-			"upgrade the hosts and the proxies to 0.6.0, or pass --allow-older-callers if none of these callers serves the site", service, p.OlderCallers)
+			"pass --allow-older-callers if none of these callers serves the site", service, p.OlderCallers)
 	}
 	site := cmp.Or(strings.TrimRight(o.site, "/"), p.Site)
 	if site == "" {

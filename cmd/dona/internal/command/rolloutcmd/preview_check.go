@@ -67,7 +67,7 @@ func askProxy(ctx context.Context, client *http.Client, link string, header http
 		if location := resp.Header.Get("Location"); location != "" {
 			got += " to " + location
 		}
-		return 0, "", fmt.Errorf("the response (%.200s) is not from a proxy with previews; check --url, and that all requests pass dona proxy 0.6.0 or later", got)
+		return 0, "", fmt.Errorf("the response (%.200s) is not from a proxy with previews; check --url, and that all requests pass dona proxy", got)
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 200))
 	return resp.StatusCode, strings.TrimSpace(string(body)), err

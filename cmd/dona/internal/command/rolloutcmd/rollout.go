@@ -3,7 +3,6 @@
 package rolloutcmd
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/reason"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -82,7 +80,7 @@ func controlCommand(a *cliapp.App, parent, verb, short string, action donav1.Con
 }
 
 func controlFlags(cmd *cobra.Command, request *donav1.ControlRolloutRequest) {
-	cmd.Flags().StringVar(&request.RolloutId, "rollout", "", "fail unless this is the `ID` of the service's newest rollout; hosts up to 0.7.0 ignore it")
+	cmd.Flags().StringVar(&request.RolloutId, "rollout", "", "fail unless this is the `ID` of the service's newest rollout")
 	cliapp.ReasonFlag(cmd, &request.Reason)
 }
 
@@ -106,11 +104,7 @@ until then.`,
 			if request.Service = args[0]; request.Variant != "" {
 				request.Action = donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO
 			}
-			err := sendControl(a, cmd, "rollback", request)
-			if request.Variant != "" && errors.Is(err, reason.UnknownAction) {
-				return cliapp.Failf("UNIMPLEMENTED", "--to requires a host of 0.4.0 or later; name %s as the variant in dona apply instead", request.Variant)
-			}
-			return err
+			return sendControl(a, cmd, "rollback", request)
 		},
 	}
 	cmd.Flags().StringVar(&request.Variant, "to", "", "standby or retired `VARIANT` to return to (default: the latest rollout's stable variant)")

@@ -14,6 +14,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/internal/comparison"
+	"github.com/dodona-project/dodona/internal/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -112,7 +113,7 @@ func (f *startFlags) plan(a *cliapp.App) (*donav1.StartRolloutRequest, error) {
 		return nil, err
 	}
 	request.StableVariant, request.Supersede, request.Retry = f.stable, f.supersede, f.retry
-	return withPlainSteps(request), nil
+	return request, nil
 }
 
 // parseSteps reads a comma-separated list of PERCENT[:DURATION][:approve].
@@ -137,17 +138,22 @@ func parseSteps(text string) (steps []*donav1.RolloutStep, err error) {
 	return steps, nil
 }
 
+// warnAboutChecks reports likely mistakes in the checks of r, which may be nil.
+func warnAboutChecks(a *cliapp.App, r *donav1.StartRolloutRequest) {
+	for _, q := range r.GetAnalysis() {
+		if warning := querylint.CheckWarning(q); warning != "" {
+			a.Warnf("%s", warning)
+		}
+	}
+}
+
 func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutRequest, f *startFlags) error {
 	service := request.GetService()
 	warnAboutChecks(a, request)
-	if err := requireSupport(c, service, request); err != nil {
+	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
 		return err
 	}
-	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
-		return explainOldHost(c, err)
-	}
 	warnAboutBackends(a, c, request)
-	warnAboutRehearsal(a, c, request)
 	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
 	sequential, _ := limits.SelectGate(request, "")
 	choseGate := sequential != nil || f.settings.set.Changed("gate") || comparison.SelectedAsAdvisory(request)

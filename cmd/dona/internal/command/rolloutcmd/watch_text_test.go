@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
+	"github.com/dodona-project/dodona/internal/sentencetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -26,8 +26,8 @@ func TestSentencesDoNotChangeTheExitCode(t *testing.T) {
 		if err := prototext.Unmarshal([]byte(first), v); err != nil {
 			t.Fatal(err)
 		}
-		for seed := range oldtexttest.Seeds {
-			scrambled := prototext.Format(oldtexttest.Scrambled(v, seed))
+		for seed := range sentencetest.Seeds {
+			scrambled := prototext.Format(sentencetest.Scrambled(v, seed))
 			if exit, stdout, stderr := watchScript(t, "--exit-on-approval", scrambled, promoted); exit != want {
 				t.Errorf("exit %d, want %d, for %s\n%s%s", exit, want, scrambled, stdout, stderr)
 			}

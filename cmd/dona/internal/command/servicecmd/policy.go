@@ -2,9 +2,7 @@ package servicecmd
 
 import (
 	"cmp"
-	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,7 +11,6 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -67,11 +64,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 					}
 					request.Residency.RuleId = current.GetPolicy().GetResidency().GetRuleId()
 				}
-				switch _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); {
-				case err == nil:
-				case errors.Is(err, reason.NoSettings): // the request is never empty
-					return cliapp.Failf("UNIMPLEMENTED", "the host ignored these settings because it is older than this CLI")
-				default:
+				if _, err := cliapp.Call(c, "policy of "+args[0], c.Control.SetServicePolicy, request); err != nil {
 					return err
 				}
 				return showPolicy(a, c, request)
@@ -166,8 +159,7 @@ func policyGetCommand(a *cliapp.App) *cobra.Command {
 	}
 }
 
-// showPolicy prints a service's policy, or fails if it lacks a setting of the request that was
-// just applied: an older host ignores the fields that it does not know.
+// showPolicy prints a service's policy after a request, which may change nothing.
 func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyRequest) error {
 	reply, err := c.Status(applied.GetService())
 	if err != nil {
@@ -176,30 +168,10 @@ func showPolicy(a *cliapp.App, c *cliapp.Conn, applied *donav1.SetServicePolicyR
 	if applied.GetStrategy() != "" || applied.GetStrategyConfig() != nil {
 		reply = awaitNextPlan(c, reply)
 	}
-	policy := reply.GetPolicy()
-	if policy == nil {
-		policy = &donav1.ServicePolicy{Residency: reply.GetConfig().GetResidency()}
-	}
-	var ignored []string
-	for flag, missing := range map[string]bool{
-		"--last-resort":       applied.LastResort != nil && !applied.GetLastResort() && !policy.GetLastResortDisabled(),
-		"--upstream-timeout":  applied.GetUpstreamTimeoutMs() > 0 && policy.GetUpstreamTimeoutMs() == 0,
-		"--reporter":          len(applied.GetReporters()) > 0 && len(policy.GetReporters()) == 0,
-		"--hold-new-variants": applied.GetHoldNewVariants() && !policy.GetHoldNewVariants(),
-		"--audit-per-batch":   applied.GetAuditPerBatch() && !policy.GetAuditPerBatch(),
-		"--cross-boundary":    applied.CrossBoundary != nil && applied.GetCrossBoundary() != policy.GetCrossBoundary(),
-	} {
-		if missing {
-			ignored = append(ignored, flag)
-		}
-	}
-	if slices.Sort(ignored); len(ignored) > 0 {
-		return cliapp.Failf("UNIMPLEMENTED", "the host ignored %s because it is older than this CLI; any other settings were applied", strings.Join(ignored, " and "))
-	}
 	for _, warning := range reply.GetWarnings() {
 		a.Warnf("%s", warning)
 	}
-	return a.Print(policy, func() []string { return a.Style().Policy(reply) })
+	return a.Print(reply.GetPolicy(), func() []string { return a.Style().Policy(reply) })
 }
 
 // awaitNextPlan returns the status once its plan has changed, so that the output and its warnings

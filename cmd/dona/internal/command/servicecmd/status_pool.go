@@ -18,7 +18,7 @@ const (
 
 // mentionPool adds the proxy pool and its missing members to the overview. It writes to stderr,
 // because scripts read each line of stdout as a service. It ignores errors: a deployer may not
-// read the pool, and hosts up to 0.8.0 cannot list members.
+// read the pool.
 func mentionPool(a *cliapp.App, c *cliapp.Conn) {
 	ctx, cancel := context.WithTimeout(c.Ctx, min(c.Timeout, poolTimeout))
 	defer cancel()

@@ -50,9 +50,6 @@ func createCommand(a *cliapp.App) *cobra.Command {
 				return cliapp.CallAndPrint(c, "API token", accessClient(c).CreateApiToken, request, func(reply *donav1.CreateApiTokenReply) []string {
 					fmt.Fprintf(a.Stderr, "created API token %s, valid until %s; it is shown only once\n",
 						render.Clean(reply.Info.GetId()), time.Unix(reply.Info.GetExpiresUnix(), 0).UTC().Format(time.RFC3339))
-					if request.ServerFlags && !reply.Info.GetServerFlags() {
-						fmt.Fprintln(a.Stderr, "warning: this host does not support --server-flags; upgrade it and create the token again")
-					}
 					return []string{render.Clean(reply.Token)}
 				})
 			})

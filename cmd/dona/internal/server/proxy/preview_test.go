@@ -97,9 +97,9 @@ func TestPreviewFailsIfATestCouldReachStable(t *testing.T) {
 	s.register("shop", "v2", backend(t, nil, respond("shop")))
 	s.expectFailure(command+s.proxy("--service", "shop").Listen, "another service")
 
-	older, err := donav1.NewControlPlaneClient(s.dial()).WatchConfig(t.Context(), &donav1.WatchConfigRequest{Service: "web", ClientId: "older", LastVersion: 1})
+	plain, err := donav1.NewControlPlaneClient(s.dial()).WatchConfig(t.Context(), &donav1.WatchConfigRequest{Service: "web", ClientId: "plain", LastVersion: 1})
 	systest.Must(t, err)
-	_, err = older.Recv()
+	_, err = plain.Recv()
 	systest.Must(t, err)
 	s.expectFailure(command+p.Listen, "callers without preview support (1)")
 	s.dona(strings.Fields(command + p.Listen + " --allow-older-callers")...)

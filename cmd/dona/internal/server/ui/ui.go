@@ -103,13 +103,8 @@ func (m *method) call(ctx context.Context, request any, send func(json.RawMessag
 	if err := stream.SendMsg(request); err != nil {
 		return err
 	}
-	// The connection adds typed causes to an older host's responses, but only to generated types.
-	replyType, err := protoregistry.GlobalTypes.FindMessageByName(m.desc.Output().FullName())
-	if err != nil {
-		return err
-	}
 	for {
-		reply := replyType.New().Interface()
+		reply := dynamicpb.NewMessage(m.desc.Output())
 		if err := stream.RecvMsg(reply); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
