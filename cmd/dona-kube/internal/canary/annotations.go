@@ -118,14 +118,12 @@ func (w workload) identifies(version string, r replicaSet) bool {
 }
 
 // acceptObstacle explains why no annotation can accept a difference of a version, or returns "".
-func (w workload) acceptObstacle(version replicaSet, r *donav1.RolloutStatus) string {
-	switch current := w.replicaSets[0]; {
-	case version.Name != current.Name:
-		return fmt.Sprintf("the Deployment has been updated to %s; set it again if you return to %s", current.describe(), version.variant())
-	case r.GetSummary() == nil && r.GetState() == donav1.RolloutStatus_STATE_PROMOTED:
-		return "hosts up to 0.7.0 apply it only before the promotion; upgrade them"
+func (w workload) acceptObstacle(version replicaSet) string {
+	current := w.replicaSets[0]
+	if version.Name == current.Name {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("the Deployment has been updated to %s; set it again if you return to %s", current.describe(), version.variant())
 }
 
 // unusedAccept explains why dodona/accept has no effect on a stable version. That raises no alarm, and
@@ -148,7 +146,7 @@ func (w workload) unusedAccept(record string, status *donav1.VariantStatus, inci
 		return slices.ContainsFunc(differencesOf(warning), func(name string) bool { return classify.Covers(decision.Accept, name) })
 	}
 	for _, i := range incidents {
-		identified, obstacle := w.identifies(version, i.version), w.acceptObstacle(i.version, status.GetRollout())
+		identified, obstacle := w.identifies(version, i.version), w.acceptObstacle(i.version)
 		switch {
 		case !i.version.stable(), !slices.ContainsFunc(i.warnings, isCovered):
 		case identified && obstacle != "":

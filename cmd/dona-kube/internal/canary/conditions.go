@@ -54,7 +54,7 @@ func (w workload) concern(record string, r *donav1.RolloutStatus, rest string) s
 	}
 	i := incidents[0]
 	if !hasCommand(rest) {
-		advice = w.incidentAdvice(i, r)
+		advice = w.incidentAdvice(i)
 	}
 	if i.summary == nil {
 		return sentences(reports+levelNames[levelWarning]+": "+line.Of(withoutCommands(i.warnings[0]), maxHeadlineBytes), test, advice)

@@ -126,7 +126,7 @@ func decide(w workload, host answer, now time.Time) plan {
 	}
 	incidents := w.incidents(record, rollout)
 	for _, i := range incidents {
-		p.notices = append(p.notices, w.incidentNotice(i, rollout))
+		p.notices = append(p.notices, w.incidentNotice(i))
 	}
 	p.notices = append(p.notices, w.unusedAccept(record, status, incidents)...)
 	if len(p.scale) == 0 {

@@ -17,7 +17,7 @@ import (
 // An incident is what looks wrong with one version, before or after its promotion. It is one Event.
 type incident struct {
 	version  replicaSet
-	summary  *donav1.ReleaseSummary // nil if the host sends none, or it is about something else
+	summary  *donav1.ReleaseSummary // nil if the summary is about something else
 	warnings []*donav1.Alert
 	goBack   string   // a variant
 	accept   []string // differences
@@ -112,8 +112,8 @@ func subjectOf(warning *donav1.Alert) string {
 // incidentNotice returns an Event that is posted again only for another subject or level. Instead of
 // the Deployment's revision, its topics have that of the predecessor. That changes only with a return
 // to it, after which a release of the same version is a new one, and needs another undo command.
-func (w workload) incidentNotice(i incident, r *donav1.RolloutStatus) notice {
-	n := notice{event: event{corev1.EventTypeWarning, "CanaryWarning", w.describeIncident(i, r)}}
+func (w workload) incidentNotice(i incident) notice {
+	n := notice{event: event{corev1.EventTypeWarning, "CanaryWarning", w.describeIncident(i)}}
 	subjects, areRoutes := i.subjects()
 	if areRoutes {
 		n.reason = "RouteSuspected"
@@ -136,17 +136,17 @@ func (w workload) incidentNotice(i incident, r *donav1.RolloutStatus) notice {
 }
 
 // incidentAdvice returns the commands that work in the Deployment's present state.
-func (w workload) incidentAdvice(i incident, r *donav1.RolloutStatus) string {
+func (w workload) incidentAdvice(i incident) string {
 	advice := w.goBackAdvice(i.version, i.goBack)
-	if len(i.accept) == 0 || w.acceptObstacle(i.version, r) != "" {
+	if len(i.accept) == 0 || w.acceptObstacle(i.version) != "" {
 		return advice
 	}
 	return sentences(advice, "to accept it, run: "+w.acceptCommand(i.accept))
 }
 
 // describeIncident keeps the host's warnings beside the summary, because scripts match their phrases.
-func (w workload) describeIncident(i incident, r *donav1.RolloutStatus) string {
-	headline, advice := headlineOf(i.summary), w.incidentAdvice(i, r)
+func (w workload) describeIncident(i incident) string {
+	headline, advice := headlineOf(i.summary), w.incidentAdvice(i)
 	room := budgetBeside(headline, detailsLabel, advice)
 	var details []string
 	for _, warning := range i.warnings {

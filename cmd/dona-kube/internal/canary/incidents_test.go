@@ -50,23 +50,35 @@ func failing(base *donav1.VariantStatus, users int, routes ...string) *donav1.Va
 	for _, route := range routes {
 		const format = "%s keeps failing on b; see dona rollout status web; it failed (500) for 9 of 10 requests; users affected: %d; " +
 			"to go back, run: dona rollout rollback web --to a; to accept it, run: dona rollout accept web --variant b --difference 'failure:%s'"
-		r.Warnings = append(r.Warnings, fmt.Sprintf(format, route, users, strings.ReplaceAll(route, "'", `'\''`)))
+		addWarning(r, &donav1.Alert{
+			Kind: donav1.Alert_KIND_ROUTE_FAILING, Variant: "b", Route: route, GoBack: "a", Difference: "failure:" + route,
+			Text: fmt.Sprintf(format, route, users, strings.ReplaceAll(route, "'", `'\''`)),
+		})
 		r.Summary.Evidence = append(r.Summary.Evidence, &donav1.ReleaseSummary_Evidence{Label: route, Text: "b: 9 of 10 failed", OldText: "a: no result"})
 	}
-	r.Warnings = append(r.Warnings, testWarning)
+	addWarning(r, &donav1.Alert{Kind: donav1.Alert_KIND_TEST_RUNNING, Variant: "b", Text: testWarning})
 	r.Summary.Details = r.Warnings
+	return status
+}
+
+// addWarning adds a warning in both of the forms that a host sends.
+func addWarning(r *donav1.RolloutStatus, warning *donav1.Alert) {
+	r.Warnings, r.TypedWarnings = append(r.Warnings, warning.Text), append(r.TypedWarnings, warning)
+}
+
+// failingSuccessor returns a status in which b fails after its promotion, on no particular route.
+func failingSuccessor() *donav1.VariantStatus {
+	const text = "b is failing requests, and no standby is running"
+	status := failing(promoted, 2, "All routes")
+	r := status.Rollout
+	r.Warnings, r.TypedWarnings, r.Summary.Details = nil, nil, []string{text}
+	r.TypedAlarms = []*donav1.Alert{{Kind: donav1.Alert_KIND_SUCCESSOR_FAILING, Variant: "b", Text: text}}
 	return status
 }
 
 func withSummary(status *donav1.VariantStatus, edit func(*donav1.ReleaseSummary)) *donav1.VariantStatus {
 	status = proto.CloneOf(status)
 	edit(status.Rollout.Summary)
-	return status
-}
-
-func fromOldHost(status *donav1.VariantStatus) *donav1.VariantStatus {
-	status = proto.CloneOf(status)
-	status.Rollout.Summary = nil
 	return status
 }
 
@@ -135,8 +147,6 @@ func TestIncidentHasCommandsForItsPhase(t *testing.T) {
 		"old pods are gone":  {afterPromotion, nil, withSummary(stable, predecessorStopped), goBack + accept},
 		"two quick releases": {nextCanary, nil, canary, goBack},
 		"notice":             {afterPromotion, nil, withSummary(stable, asNotice), accept},
-		"old host":           {duringCanary, nil, fromOldHost(canary), goBack + accept},
-		"old host, promoted": {afterPromotion, nil, fromOldHost(stable), goBack},
 		"paused": {duringCanary, paused, canary,
 			"; to go back, run: kubectl -n shop rollout resume deployment web && " + undoToA + accept},
 		"no ReplicaSet": {"b:stable:oo", nil, stable,
@@ -148,21 +158,13 @@ func TestIncidentHasCommandsForItsPhase(t *testing.T) {
 			c.edit(&w)
 		}
 		posted := newPoster(t)(w, c.status)
-		want, count := "POST /save keeps failing on b; it failed (500) for 9 of 10 requests; users affected: 2", 1
-		start := "POST /save fails on b for 2 users. POST /save: b: 9 of 10 failed; a: no result. "
-		switch {
-		case c.status.Rollout.Summary != nil:
-			want += "; " + testWarning
-		case c.replicaSets == duringCanary:
-			start, count = want, 2 // the test has an Event of its own
-		default:
-			start = want
-		}
-		if len(posted) != count {
-			t.Errorf("%s: got %d Warnings, want %d: %v", name, len(posted), count, posted)
+		const start = "POST /save fails on b for 2 users. POST /save: b: 9 of 10 failed; a: no result. "
+		const want = "POST /save keeps failing on b; it failed (500) for 9 of 10 requests; users affected: 2; " + testWarning
+		if len(posted) != 1 {
+			t.Errorf("%s: got %d Warnings, want 1: %v", name, len(posted), posted)
 			continue
 		}
-		e := posted[count-1]
+		e := posted[0]
 		if e.Reason != "RouteSuspected" || !strings.HasPrefix(e.Message, start) || !strings.HasSuffix(e.Message, want+c.advice) {
 			t.Errorf("%s: got %s: %s", name, e.Reason, e.Message)
 		}
@@ -202,20 +204,8 @@ func TestIncidentIsPostedOnce(t *testing.T) {
 	}
 }
 
-func TestOldHostsWarningIsNotRepeated(t *testing.T) {
-	status := fromOldHost(failing(promoted, 2, "POST /save"))
-	post := newPoster(t)
-	got := len(post(named(afterPromotion), status))
-	got += len(post(named(nextCanary), status))
-	got += len(post(revised("b:stable:oo a:stable:c", 2, 3), status))
-	if got != 1 {
-		t.Errorf("got %d Warnings, want 1", got)
-	}
-}
-
 func TestAlarmAfterThePromotion(t *testing.T) {
-	status := failing(promoted, 2, "All routes")
-	status.Rollout.Warnings, status.Rollout.Summary.Details = nil, []string{"b is failing requests, and no standby is running"}
+	status := failingSuccessor()
 	posted := newPoster(t)(named(afterPromotion), status)
 	if len(posted) != 1 || posted[0].Reason != "CanaryWarning" || !strings.Contains(posted[0].Message, undoToA) {
 		t.Errorf("got %v", posted)
@@ -264,7 +254,6 @@ func TestAcceptAfterThePromotion(t *testing.T) {
 		"a typo":           {afterPromotion, "bb", warned, false, "does not identify the version that serves"},
 		"left over":        {afterPromotion, "a", promoted, false, ""},
 		"rejected":         {afterPromotion, "b", rejecting, true, "it would override"},
-		"old host":         {afterPromotion, "b", fromOldHost(warned), true, "only before the promotion"},
 		"the next release": {nextCanary, "b", failing(running, 2, "POST /save"), false, "has been updated to c"},
 		"no incident":      {nextCanary, "b", running, false, ""},
 	} {
@@ -320,9 +309,6 @@ func TestProgressingMentionsAWarning(t *testing.T) {
 		}
 		if got, _ := conditionAfter(w, healthy, time.Minute); strings.Contains(got, "/save") || !strings.HasPrefix(got, start) {
 			t.Errorf("after the incident: %s", got)
-		}
-		if got, _ := conditionAfter(w, fromOldHost(failing(healthy, 2, "POST /save")), time.Minute); !strings.Contains(got, "keeps failing") {
-			t.Errorf("with an old host: %s", got)
 		}
 	}
 }

@@ -9,12 +9,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 func decideWith(w workload, status *donav1.VariantStatus, at time.Time) plan {
-	return decide(w, answer{request: decide(w, answer{}, at).request, status: oldtexttest.Received(status)}, at)
+	return decide(w, answer{request: decide(w, answer{}, at).request, status: status}, at)
 }
 
 func TestWhyPodsDoNotStart(t *testing.T) {

@@ -22,8 +22,8 @@ func (w workload) settingsHash() string {
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(settings)))
 }
 
-// failedSettings returns the settingsHash at the time of the current ReplicaSet's rollback. If an
-// older controller has recorded none, the settings count as unchanged.
+// failedSettings returns the settingsHash at the time of the current ReplicaSet's rollback. If the
+// record has none, the settings count as unchanged.
 func (w workload) failedSettings() string {
 	if current := w.replicaSets[0]; isRejected(current.record) && current.failedSettings != "" {
 		return current.failedSettings

@@ -74,7 +74,7 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 			if version, found := w.replicaSetOf(warning.Variant); found {
 				i.version = version
 			}
-			all = append(all, w.incidentNotice(i, r))
+			all = append(all, w.incidentNotice(i))
 		}
 	}
 	return all

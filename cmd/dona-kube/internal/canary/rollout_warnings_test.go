@@ -21,16 +21,19 @@ func expectWarning(t *testing.T, p plan, pattern string) {
 }
 
 func TestEveryWarningIsAnEvent(t *testing.T) {
-	for warning, want := range map[string]string{
-		"the accept list has obsolete entries":          "AcceptList",
-		"the pages behind the login were not rehearsed": "RehearsalIncomplete",
-		"browsers load pages through a proxy; add it":   "SessionsAtRisk: .*proxy.args.*services.web.join",
-		"a newer host's warning":                        "CanaryWarning: a newer host's warning",
+	for _, c := range []struct {
+		kind       donav1.Alert_Kind
+		text, want string
+	}{
+		{donav1.Alert_KIND_ACCEPT_LIST, "the accept list has obsolete entries", "AcceptList"},
+		{donav1.Alert_KIND_LOGIN_NOT_REHEARSED, "the pages behind the login were not rehearsed", "RehearsalIncomplete"},
+		{donav1.Alert_KIND_NOT_STICKY, "browsers load pages through a proxy; add it", "SessionsAtRisk: .*proxy.args.*services.web.join"},
+		{donav1.Alert_KIND_OTHER, "a newer host's warning", "CanaryWarning: a newer host's warning"},
 	} {
 		w, status := build("a:stable:oo b:held:c"), proto.CloneOf(running)
 		w.proxies.Enabled = true
-		status.Rollout.Warnings = []string{warning}
-		expectWarning(t, decideWith(w, status, now), want)
+		addWarning(status.Rollout, &donav1.Alert{Kind: c.kind, Text: c.text})
+		expectWarning(t, decideWith(w, status, now), c.want)
 	}
 }
 
@@ -38,7 +41,10 @@ func TestSuspectedRouteIsOneEventInEveryPhase(t *testing.T) {
 	keys := map[string]bool{}
 	for users, state := range map[string]*donav1.VariantStatus{"2": running, "3": promoted} {
 		status := proto.CloneOf(state)
-		status.Rollout.Warnings = []string{"POST /save keeps failing on b; users affected: " + users}
+		addWarning(status.Rollout, &donav1.Alert{
+			Kind: donav1.Alert_KIND_ROUTE_FAILING, Variant: "b", Route: "POST /save",
+			Text: "POST /save keeps failing on b; users affected: " + users,
+		})
 		p := decideWith(build("a:stable:oo b:held:c"), status, now)
 		expectWarning(t, p, "RouteSuspected: POST /save .* users affected: "+users)
 		for _, n := range p.notices {
@@ -68,7 +74,7 @@ func TestWeakRehearsal(t *testing.T) {
 				{Name: rehearsalCheck, Verdict: donav1.Verdict_VERDICT_PASS, HasValue: true, Value: c.pages, Detail: c.detail},
 			}
 			if state == running && c.pages == 0 {
-				status.Rollout.Warnings = []string{noEvidence + c.detail}
+				addWarning(status.Rollout, &donav1.Alert{Kind: donav1.Alert_KIND_REHEARSAL_EMPTY, Text: noEvidence + c.detail})
 			}
 			expectWarning(t, decideWith(build("a:stable:oo b:held:c"), status, now), c.want)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
+	"github.com/dodona-project/dodona/internal/sentencetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -25,16 +25,17 @@ func eventsOf(p plan) string {
 }
 
 func TestSentencesDoNotChangeAnEvent(t *testing.T) {
-	withWarning := func(text string) *donav1.VariantStatus {
+	withWarning := func(warning *donav1.Alert) *donav1.VariantStatus {
 		status := proto.CloneOf(running)
-		status.Rollout.Warnings = []string{text}
+		warning.Text = "a warning"
+		addWarning(status.Rollout, warning)
 		return status
 	}
-	holding, successor, queued := proto.CloneOf(running), failing(promoted, 2, "GET /"), proto.CloneOf(failed)
+	holding, queued := proto.CloneOf(running), proto.CloneOf(failed)
 	holding.Rollout.State, holding.Rollout.Alarm = donav1.RolloutStatus_STATE_HOLDING, "rollout of b exceeded its progress deadline"
 	holding.Rollout.Analysis = []*donav1.AnalysisResult{{Name: "orders", Detail: "no series"}}
-	successor.Rollout.Warnings, successor.Rollout.Summary.Details = nil, []string{"b is failing requests, so a stays on standby"}
 	queued.State, queued.Reason = donav1.VariantStatus_STATE_HELD, "waiting: its rollout has not started yet"
+	queued.Cause = donav1.VariantStatus_CAUSE_QUEUED
 	for _, c := range []struct {
 		replicaSets string
 		status      *donav1.VariantStatus
@@ -42,24 +43,22 @@ func TestSentencesDoNotChangeAnEvent(t *testing.T) {
 	}{
 		{duringCanary, failing(running, 2, "POST /save", "GET /cart"), "RouteSuspected"},
 		{afterPromotion, failing(promoted, 2, "POST /save"), "RouteSuspected"},
-		{afterPromotion, fromOldHost(failing(promoted, 2, "POST /save")), "RouteSuspected"},
-		{afterPromotion, successor, "CanaryWarning"},
-		{duringCanary, withWarning("b prints a new uncaught error: KeyError; to go back, run: dona rollout rollback web --to a"), "CanaryWarning"},
-		{duringCanary, withWarning("check orders has no data after the promotion of b, so it cannot roll back"), "CanaryWarning"},
-		{duringCanary, withWarning("the accept list has obsolete entries"), "AcceptList"},
-		{duringCanary, withWarning("the pages behind the login were not rehearsed"), "RehearsalIncomplete"},
-		{duringCanary, withWarning("browsers load pages through a proxy"), "SessionsAtRisk"},
+		{afterPromotion, failingSuccessor(), "CanaryWarning"},
+		{duringCanary, withWarning(&donav1.Alert{Kind: donav1.Alert_KIND_UNCAUGHT_ERROR, Variant: "b", GoBack: "a"}), "CanaryWarning"},
+		{duringCanary, withWarning(&donav1.Alert{Kind: donav1.Alert_KIND_CHECK_WITHOUT_DATA, Variant: "b", Check: "orders"}), "CanaryWarning"},
+		{duringCanary, withWarning(&donav1.Alert{Kind: donav1.Alert_KIND_ACCEPT_LIST}), "AcceptList"},
+		{duringCanary, withWarning(&donav1.Alert{Kind: donav1.Alert_KIND_LOGIN_NOT_REHEARSED}), "RehearsalIncomplete"},
+		{duringCanary, withWarning(&donav1.Alert{Kind: donav1.Alert_KIND_NOT_STICKY}), "SessionsAtRisk"},
 		{duringCanary, holding, "CanaryWaiting"},
 		{duringCanary, failed, "CanaryRolledBack"},
 		{duringCanary, queued, ""},
 	} {
-		status := oldtexttest.Received(c.status)
-		want := eventsOf(decideWith(named(c.replicaSets), status, now.Add(time.Minute)))
+		want := eventsOf(decideWith(named(c.replicaSets), c.status, now.Add(time.Minute)))
 		if !strings.Contains(want, c.want) {
 			t.Errorf("no Event has the reason %s:\n%s", c.want, want)
 		}
-		for seed := range oldtexttest.Seeds {
-			scrambled := oldtexttest.Scrambled(status, seed)
+		for seed := range sentencetest.Seeds {
+			scrambled := sentencetest.Scrambled(c.status, seed)
 			if got := eventsOf(decideWith(named(c.replicaSets), scrambled, now.Add(time.Minute))); got != want {
 				t.Errorf("got\n%s\nwant\n%s\nfor %v", got, want, scrambled)
 			}

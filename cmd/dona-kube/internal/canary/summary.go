@@ -8,7 +8,7 @@ import (
 	"github.com/dodona-project/dodona/sdk/plugin/line"
 )
 
-// This file adds the host's summary of a release to messages. Hosts up to 0.7.0 send none.
+// This file adds the host's summary of a release to messages.
 
 const (
 	levelNotice  = donav1.ReleaseSummary_LEVEL_NOTICE

@@ -1,4 +1,4 @@
-{{/* Is empty unless the controller runs canaries. Values reused from an older chart lack the section. */}}
+{{/* Is empty unless the controller runs canaries. With --reuse-values, the section may be absent. */}}
 {{- define "dodona.canary" -}}
 {{- if and .Values.controller.enabled (.Values.controller.canary).enabled }}true{{ end -}}
 {{- end }}

@@ -9,7 +9,7 @@ bootstrap: {listen: "0.0.0.0:7601", reach: tls}
 http: {listen: "0.0.0.0:7602"}
 identity:
   sans: {{ concat (list $address (print $address "." .Values.clusterDomain)) (.Values.host.sans | default list) | toJson }}
-  {{- /* An upgrade must not add the setting: a 0.2.0 pod that restarts would reject it. */}}
+  {{- /* An upgrade keeps the installed value, or its absence, because the setting lets expired identities renew. */}}
   {{- $current := lookup "v1" "ConfigMap" .Release.Namespace (print (include "dodona.name" .) "-host") | dig "data" "dona.yaml" "{}" | fromYaml }}
   {{- with ternary "24h" (dig "identity" "renew_grace" "" $current) .Release.IsInstall }}
   renew_grace: {{ . }}
