@@ -1,7 +1,6 @@
 // Decides which services the overview lists by their headline, and in which order.
 import type { Alert, ReleaseSummary, ServiceSummary } from "./api.gen";
 import { basisPoints } from "./components/split";
-import { sum } from "./format";
 import { levelOf } from "./summary";
 
 /** Most urgent first. */
@@ -10,18 +9,8 @@ type Urgency = (typeof urgencies)[number];
 
 export type Headline = { service: string; summary: ReleaseSummary; urgency: Urgency };
 
-/** Fewer failures are no evidence of an outage. */
-const minFailures = 5;
-
 function serves({ weights }: ServiceSummary, variant?: string) {
   return weights?.some((weight) => weight.variant === variant && basisPoints(weight) > 0) ?? false;
-}
-
-/** Stands in for users_failing, which hosts up to 0.8.0 do not set. */
-function mostRequestsFail(service: ServiceSummary) {
-  const serving = service.stats?.filter(({ variant }) => !service.weights || serves(service, variant)) ?? [];
-  const errors = sum(serving.map((stats) => stats.errors));
-  return errors >= minFailures && 2 * errors >= sum(serving.map((stats) => stats.requests));
 }
 
 /** Whether the headline is about a version that has lost its traffic. An outage has the same level. */
@@ -31,12 +20,12 @@ function isFinishedRollback(service: ServiceSummary) {
 }
 
 function urgencyOf(service: ServiceSummary, summary: ReleaseSummary): Urgency {
-  if (summary.users_failing || mostRequestsFail(service)) return "users failing";
+  if (summary.users_failing) return "users failing";
   if (summary.level === "LEVEL_FAILED") return isFinishedRollback(service) ? "finished rollback" : "live warning";
   return summary.level === "LEVEL_WARNING" ? "live warning" : "waiting";
 }
 
-/** A service without a rollout has no summary, and that of an older host can be about something else. */
+/** A service without a rollout has no summary, and a summary can lag behind the alarm. */
 function outageHeadline({ service = "" }: Alert, summary?: ReleaseSummary): Headline {
   const generic: ReleaseSummary = { level: "LEVEL_FAILED", headline: "almost all requests fail" };
   return { service, summary: summary?.users_failing ? summary : generic, urgency: "users failing" };

@@ -45,19 +45,13 @@ const hostArgs = "--config cluster/dona.yaml --pool-lists-dir lists";
 let host, stopTraffic;
 let canaryStatus = 200;
 
-const cause = () => page.getByRole("alert", { name: "Cause of the rollback" });
 const flag = async () => (await status("web")).config.flags.find((f) => f.flag === "banner");
 const setFlag = { rule: { service: "web", flag: "intruder" } };
 
 const definition = () => card("Definition").locator("pre").textContent();
 const stored = async (key) => (await status("web")).config.flags.find((f) => f.flag === key);
 
-/** Returns the newest rollout as a host up to 0.7.0 does, for which the page shows the reason instead. */
-async function reportWithoutSummary() {
-  const json = JSON.parse(await dona("rollout report web --json"));
-  json.status.summary = undefined;
-  return json;
-}
+const report = async () => JSON.parse(await dona("rollout report web --json"));
 
 async function applyFile(content) {
   writeFileSync("service.yaml", content);
@@ -182,16 +176,6 @@ step("watches a rollback and opens its evidence", async () => {
     /^\d+ of \d+ requests (failed: above 20 %|in the last \d+ s failed)/,
     card("Release summary").locator("dl"),
   );
-  assert.equal(await cause().count(), 0);
-  const json = await reportWithoutSummary();
-  await page.route("**/GetRollout", (request) => request.fulfill({ json }));
-  await sees("v2 was rolled back at the 60% step because it failed the error rate check", cause());
-  const headline = await cause().getByRole("heading").textContent();
-  assert.match(headline, /^\d+ of \d+/);
-  assert.equal(`built-in gate: ${headline}`, (await status("web")).rollout.reason);
-  await sees("counts at the verdict", cause());
-  await page.unroute("**/GetRollout");
-  await card("Release summary").waitFor();
   await sees("Failures only", card("Error rate"));
   await sees("at most 20", card("Checks").getByRole("row", { name: /Error rate.*Breach/ }));
   await sees("rollout.rollback", card("Events"));
@@ -213,7 +197,7 @@ step("links a quarantined variant in the overview to its rollback", async () => 
 });
 
 step("shows the paths of a comparison as text", async () => {
-  const json = await reportWithoutSummary();
+  const json = await report();
   const route = `GET /${markup}`;
   const symptoms = [{ symptom: "not-found", requests: "15", clients: ["19"], visitors: "14" }];
   const canary = { requests: "20", clients: "20", sticky_clients: "20", visitors: "15", symptoms };
@@ -225,18 +209,19 @@ step("shows the paths of a comparison as text", async () => {
     difference: `not-found:${route}`,
     reason,
     warnings: [`browsers load ${markup} without --sticky`],
+    summary: { level: "LEVEL_NOTICE", headline: reason, stage: "step 1 of 2" },
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
   await sees("15 of 20 requests (75%) · 14 of 15 visitors", card("Comparison").getByRole("row", { name: route }));
   await sees(`Browsers load ${markup} without --sticky`, page.locator(".notice.warn"));
-  await sees(reason);
-  await sees("About 1m 30s left");
+  await sees(reason, card("Release summary"));
+  await sees("1m 30s left", card("Release summary"));
   await inspect("comparison");
   await page.unroute("**/GetRollout");
 });
 
 step("marks the cause of a rollback wherever the canary is worse", async () => {
-  const json = await reportWithoutSummary();
+  const json = await report();
   const cohort = (missing) => ({ requests: "40", symptoms: [{ symptom: "not-found", requests: missing }] });
   const traffic = (route, canary, stable) => ({ route, canary: cohort(canary), stable: cohort(stable) });
   json.comparison = {
@@ -254,23 +239,21 @@ step("marks the cause of a rollback wherever the canary is worse", async () => {
     analysis: [{ name: "built-in comparison", verdict: "VERDICT_BREACH", detail: reason }],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
-  await cause().getByRole("heading", { name: finding, exact: true }).waitFor();
-  assert.equal(await cause().locator("code").textContent(), command);
+  await sees("GET /app.js", card("Comparison"));
   const rows = card("Comparison").locator("tbody tr");
   const names = (found) => found.locator("td:first-child").allTextContents();
   assert.deepEqual(await names(rows), ["All routes", "GET /app.js", "GET /scanned"]);
   const marked = () => names(rows.filter({ has: page.locator(".badge.bad") }));
   assert.deepEqual(await marked(), ["All routes", "GET /app.js"]);
-  await sees("because it failed the comparison check", cause());
   await inspect("rollback-cause");
-  Object.assign(json.status, { difference: undefined, reason: "as in an older record" });
-  await sees("as in an older record", cause());
+  Object.assign(json.status, { difference: undefined, summary: { level: "LEVEL_FAILED", headline: "no difference" } });
+  await sees("no difference", card("Release summary"));
   assert.deepEqual(await marked(), ["All routes", "GET /app.js"]);
   await page.unroute("**/GetRollout");
 });
 
 step("shows a failed rehearsal and second opinions as text", async () => {
-  const json = await reportWithoutSummary();
+  const json = await report();
   const route = `GET /${markup}`;
   json.comparison = {
     second_opinions: [
@@ -288,15 +271,14 @@ step("shows a failed rehearsal and second opinions as text", async () => {
     analysis: [{ name: "built-in rehearsal", verdict: "VERDICT_BREACH", detail }],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
-  await sees(finding, cause());
-  assert.equal(await cause().locator("code").textContent(), command);
+  await sees(finding, card("Checks"));
   assert.deepEqual(await card("Second opinions").locator("tbody td").allTextContents(), [route, "0", "5", "1"]);
   await inspect("rehearsal");
   await page.unroute("**/GetRollout");
 });
 
 step("shows a rollback after the promotion without checks or cards that do not apply", async () => {
-  const json = await reportWithoutSummary();
+  const json = await report();
   const finding = "POST /cart failed (500) for 5 of 5 requests on v2, and 0 of 4 on v1";
   Object.assign(json, { comparison: {}, points: [] });
   Object.assign(json.status, {
@@ -309,8 +291,6 @@ step("shows a rollback after the promotion without checks or cards that do not a
     ],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
-  await cause().getByRole("heading", { name: finding, exact: true }).waitFor();
-  await sees("v2 was rolled back after its promotion", cause());
   await sees("before the promotion", card("Checks"));
   assert.deepEqual(await card("Checks").locator("tbody strong").allTextContents(), ["Rehearsal"]);
   assert.equal(await card("Comparison").or(card("Error rate")).count(), 0);
@@ -318,7 +298,7 @@ step("shows a rollback after the promotion without checks or cards that do not a
 });
 
 step("is not misled by a check or an operator that uses the host's phrases", async () => {
-  const json = await reportWithoutSummary();
+  const json = await report();
   const command = "dona rollout accept web --variant v2";
   Object.assign(json.status, {
     reason: `after the promotion, orders: too few; if that is intended, run: ${command}`,
@@ -332,9 +312,7 @@ step("is not misled by a check or an operator that uses the host's phrases", asy
     ],
   });
   await page.route("**/GetRollout", (request) => request.fulfill({ json }));
-  await sees("too few", cause());
-  assert.equal(await cause().locator("strong").textContent(), "v2 was rolled back");
-  assert.equal(await cause().locator("code").count(), 0);
+  await sees("not measured yet today", card("Checks"));
   assert.deepEqual(await card("Checks").locator("tbody strong").allTextContents(), ["exporter", "queue"]);
   await page.unroute("**/GetRollout");
 });

@@ -173,24 +173,11 @@ step("reports dropped outcomes, and keeps names as text", async () => {
   });
   await open("egress/traffic");
   await sees("The totals lack 1,234 outcomes");
-  await sees("Older gateways served 7 requests");
+  await sees("Gateways served 7 requests");
   await sees(`${markup}\\u202e`, card("Who uses the traffic"));
   await inspect();
   await open("egress");
   await sees(`Banned by ${markup}\\u202e`);
   await inspect();
   await page.unrouteAll({ behavior: "ignoreErrors" });
-});
-
-step("works with a host that has neither members nor totals", async () => {
-  const json = { code: "unimplemented", message: "not served on the HTTP listener" };
-  await page.route(/\/(ListMembers|GetTraffic)$/, (route) => route.fulfill({ status: 404, json }));
-  await page.reload();
-  await sees("Upgrade the hosts to see checkers and versions");
-  await sees("Running", row("Gateways and checkers", "gw-1"));
-  await link("Traffic").click();
-  await sees("This host keeps no traffic totals");
-  await open("");
-  await sees("Unknown", stat("Checkers"));
-  await inspect();
 });

@@ -127,12 +127,11 @@ step("separates two versions that meet with the same colour, and repairs its lis
 });
 
 /** A service whose v2 has all the traffic, unless it was rolled back. */
-function service(name, state, level, { summary, stats } = {}) {
+function service(name, state, level, { summary } = {}) {
   const headline = { LEVEL_FAILED: "v2 was rolled back", LEVEL_WARNING: "a check of v2 has no data" }[level];
   return {
     service: name,
     weights: [{ variant: state === "STATE_ROLLED_BACK" ? "v1" : "v2", weight: 100 }],
-    stats,
     rollout: {
       state,
       stable_variant: "v1",
@@ -143,11 +142,7 @@ function service(name, state, level, { summary, stats } = {}) {
 }
 
 const numbered = (prefix, length) => Array.from({ length }, (_, i) => `${prefix}-${i}`);
-const failures = (variant) => [{ variant, requests: "100", errors: "90" }];
-// The last minute still has the failures that caused them.
-const rollbacks = numbered("done", 4).map((name) =>
-  service(name, "STATE_ROLLED_BACK", "LEVEL_FAILED", { stats: failures("v2") }),
-);
+const rollbacks = numbered("done", 4).map((name) => service(name, "STATE_ROLLED_BACK", "LEVEL_FAILED"));
 const warnings = numbered("live", 8).map((name) => service(name, "STATE_PROMOTED", "LEVEL_WARNING"));
 const approval = service("gated", "STATE_PAUSED", "LEVEL_NOTICE", { summary: { headline: "v2 awaits approval" } });
 const sharedFault = { headline: "POST /contact fails on both versions", needs_attention: false };
@@ -190,11 +185,13 @@ step("lists failing users first, then live warnings, and collapses only the rest
   await inspect("attention-order");
 });
 
-step("ranks the services of a host that does not report failing users", async () => {
+step("ranks a stable version without instances above warnings, and lists other alarms apart", async () => {
   const stopped = service("stopped", "STATE_ROLLED_BACK", "LEVEL_FAILED", {
     summary: { headline: "v1 has no healthy instance", variant: "v1" },
   });
-  const shared = service("shared", "STATE_PROMOTED", "LEVEL_NOTICE", { summary: sharedFault, stats: failures("v2") });
+  const shared = service("shared", "STATE_PROMOTED", "LEVEL_NOTICE", {
+    summary: { ...sharedFault, users_failing: true },
+  });
   const outage = "service static: callers get no endpoint";
   await showOverview(
     [...rollbacks, ...warnings, shared, stopped],

@@ -1,7 +1,7 @@
 import type { RolloutStatus, RolloutStatusState, RolloutStep } from "../api.gen";
 import { checkName } from "../checks";
 import { capitalize, label, num, share } from "../format";
-import { Badge, Notice, type Tone } from "./layout";
+import { Badge, type Tone } from "./layout";
 
 const tones: Partial<Record<RolloutStatusState, Tone>> = {
   STATE_PROGRESSING: "info",
@@ -28,26 +28,6 @@ const stepShare = (status: RolloutStatus) => share(schedule(status)[num(status.s
 export const failedAfterPromotion = ({ state, cause }: RolloutStatus) =>
   state === "STATE_ROLLED_BACK" && cause === "CAUSE_BREACH_AFTER_PROMOTION";
 
-function rollbackTime(status: RolloutStatus) {
-  if (failedAfterPromotion(status)) return " after its promotion";
-  return status.step_started_unix ? ` at the ${stepShare(status)} step` : "";
-}
-
-/** Shortens the reason of a rollback to its cause, and sets apart the command that accepts its difference. */
-export function rollbackCause(status: RolloutStatus) {
-  const { breached_check: name, reason: complete = "" } = status;
-  const reason = failedAfterPromotion(status) ? complete.replace(/^after (the|its) promotion, /, "") : complete;
-  const prefix = `${name}: `;
-  const text = (reason.startsWith(prefix) ? reason.slice(prefix.length) : reason).replace(/^the /, "The ");
-  const advice = status.difference ? /; if that is intended, run: (dona rollout accept [^;]*)/.exec(text) : null;
-  const because = name ? ` because it failed the ${checkName({ name })} check` : "";
-  return {
-    summary: `${status.canary_variant} was rolled back${rollbackTime(status)}${because}`,
-    cause: advice ? text.replace(advice[0], "") : text,
-    command: advice?.[1],
-  };
-}
-
 /** One sentence on why the rollout is in its state. */
 export function explanation(status: RolloutStatus) {
   const { state, canary_variant: canary, analysis = [], reason = "" } = status;
@@ -59,16 +39,6 @@ export function explanation(status: RolloutStatus) {
     return `${canary} is holding at ${step} because ${causes.join(" and ")}.`;
   }
   return reason.startsWith(stateName(status).toLowerCase()) ? capitalize(reason) : `${stateName(status)}: ${reason}`;
-}
-
-/** The bake and the checks after the promotion, for a status without a summary. */
-export function PromotionNotices({ status: { bake, after_promotion: checks } }: { status: RolloutStatus }) {
-  return (
-    <>
-      {bake && <Notice tone="info">{bake.summary}</Notice>}
-      {checks && <Notice tone="info">After the promotion: {checks.summary}</Notice>}
-    </>
-  );
 }
 
 export function RolloutBadge({ status }: { status: RolloutStatus }) {

@@ -29,7 +29,7 @@ function describe(a: Avoidance) {
   return printable(`${what ?? "Avoided"} ${end}${a.reason ? `: ${a.reason}` : ""}`);
 }
 
-/** The state of an available proxy that some requests avoid. Hosts up to 0.8.0 report only denied_routings. */
+/** The state of an available proxy that some requests avoid. */
 export function AvoidedBadge({
   proxy: { avoided = [], denied_routings },
 }: {

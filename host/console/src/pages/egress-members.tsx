@@ -1,4 +1,4 @@
-import { type ApiError, call } from "../api";
+import { call } from "../api";
 import type { Member, MemberKind, WorkerStatus } from "../api.gen";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Stat, type Tone } from "../components/layout";
 import { Table } from "../components/table";
@@ -6,39 +6,24 @@ import { count, label, printable } from "../format";
 import { type Query, usePolling } from "../query";
 
 type Row = Member & { worker?: WorkerStatus };
-/** complete is false with hosts up to 0.8.0, which list only gateways, without versions. */
-export type MemberList = { rows: Row[]; complete: boolean };
 
 const tones: Record<string, Tone> = { STATE_RUNNING: "good", STATE_SILENT: "warn", STATE_MISSING: "bad" };
 
-const fromWorker = (worker: WorkerStatus): Member => ({
-  kind: "KIND_GATEWAY",
-  id: worker.worker_id,
-  zone: worker.zone,
-  state: worker.connected ? "STATE_RUNNING" : "STATE_SILENT",
-});
-
-async function listMembers(): Promise<MemberList> {
-  const [{ workers = [] }, list] = await Promise.all([
+async function listMembers(): Promise<Row[]> {
+  const [{ workers = [] }, { members = [] }] = await Promise.all([
     call("ListWorkers", {}, 15_000),
-    call("ListMembers", {}, 15_000).catch((error: ApiError) => {
-      if (error.code !== "unimplemented") throw error;
-    }),
+    call("ListMembers", {}, 15_000),
   ]);
   const byId = new Map(workers.map((worker) => [worker.worker_id, worker]));
-  const members = list ? (list.members ?? []) : workers.map(fromWorker);
-  const rows = members.map((m) => ({ ...m, worker: m.kind === "KIND_GATEWAY" ? byId.get(m.id) : undefined }));
-  return { rows, complete: Boolean(list) };
+  return members.map((m) => ({ ...m, worker: m.kind === "KIND_GATEWAY" ? byId.get(m.id) : undefined }));
 }
 
 export const useMembers = (enabled: boolean) => usePolling(enabled ? "members" : null, listMembers, 5000);
 
-export function MemberStat({ members, kind }: { members?: MemberList; kind: MemberKind }) {
+export function MemberStat({ members, kind }: { members?: Row[]; kind: MemberKind }) {
   const name = kind === "KIND_GATEWAY" ? "Gateways" : "Checkers";
   if (!members) return <Stat name={name} />;
-  if (kind === "KIND_CHECKER" && !members.complete)
-    return <Stat name={name} value="Unknown" note="The host is older" />;
-  const expected = members.rows.filter((m) => m.kind === kind && m.state !== "STATE_STOPPED");
+  const expected = members.filter((m) => m.kind === kind && m.state !== "STATE_STOPPED");
   const running = expected.filter((m) => m.state === "STATE_RUNNING").length;
   const missing = expected.filter((m) => m.state === "STATE_MISSING").length;
   if (running < expected.length) {
@@ -54,10 +39,9 @@ function State({ row: { state, worker } }: { row: Row }) {
   return <Badge tone={tones[state ?? ""] ?? "neutral"}>{label(state)}</Badge>;
 }
 
-export function Members({ query }: { query: Query<MemberList> }) {
+export function Members({ query }: { query: Query<Row[]> }) {
   const isMissing = (m: Row) => m.state === "STATE_MISSING";
-  const rows = query.data?.rows.toSorted((a, b) => Number(isMissing(b)) - Number(isMissing(a)));
-  const older = query.data?.complete === false;
+  const rows = query.data?.toSorted((a, b) => Number(isMissing(b)) - Number(isMissing(a)));
   return (
     <>
       {rows?.some(isMissing) && (
@@ -66,7 +50,7 @@ export function Members({ query }: { query: Query<MemberList> }) {
           <code>dona pool forget</code>
         </Notice>
       )}
-      <Card title="Gateways and checkers" note={older && "Upgrade the hosts to see checkers and versions."}>
+      <Card title="Gateways and checkers">
         <Loaded query={query}>
           {() => (
             <Table

@@ -146,12 +146,12 @@ function Report({ traffic, site }: { traffic: GetTrafficResponse; site: string }
       </div>
       {num(dropped) > 0 && (
         <Notice tone="warn">
-          {`The totals lack ${plural(dropped, "outcome")}, each at most one request. A gateway's queue was full, an older host received them, or the store lost writes.`}
+          {`The totals lack ${plural(dropped, "outcome")}, each at most one request. A gateway's queue was full, or the store lost writes.`}
         </Notice>
       )}
       {num(incomplete) > 0 && (
         <Notice tone="info">
-          {`Older gateways served ${plural(incomplete, "request")}, for which they report no client, bytes or failure.`}
+          {`Gateways served ${plural(incomplete, "request")} for which they reported no client, bytes or failure.`}
         </Notice>
       )}
       {traffic.upstreams ? (
@@ -201,13 +201,7 @@ export function Traffic() {
       {site && (
         <Notice tone="info">{`The refusals and sites are limited to ${site}. The rest covers all sites.`}</Notice>
       )}
-      {query.error?.code === "unimplemented" ? (
-        <Empty icon="egress" title="This host keeps no traffic totals">
-          Hosts up to 0.8.0 do not. Upgrade the hosts, and then the gateways.
-        </Empty>
-      ) : (
-        <Loaded query={query}>{(traffic) => <Report traffic={traffic} site={site} />}</Loaded>
-      )}
+      <Loaded query={query}>{(traffic) => <Report traffic={traffic} site={site} />}</Loaded>
     </Page>
   );
 }

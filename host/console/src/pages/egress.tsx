@@ -212,7 +212,7 @@ export function Egress() {
         <Empty icon="egress" title="No proxy pool yet">
           Publish one with <code>dona pool config publish pool.yaml</code>
         </Empty>
-        {Boolean(members.data?.rows.length) && <Members query={members} />}
+        {Boolean(members.data?.length) && <Members query={members} />}
       </Page>
     );
   }

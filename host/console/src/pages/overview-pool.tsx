@@ -9,7 +9,7 @@ const pollMs = 10_000;
 export function PoolSummary() {
   const upstreams = useQuery("GetAvailability", {}, pollMs).data?.upstreams ?? [];
   const members = useMembers(upstreams.length > 0);
-  const traffic = useQuery("GetTraffic", members.data?.complete ? { limit: 1 } : null, pollMs).data;
+  const traffic = useQuery("GetTraffic", upstreams.length ? { limit: 1 } : null, pollMs).data;
   if (!upstreams.length) return null;
   const enabled = upstreams.filter((u) => u.enabled);
   const available = sum(enabled.map((u) => u.by_state?.AVAILABLE));

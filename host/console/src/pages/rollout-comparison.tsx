@@ -115,7 +115,7 @@ export function RolloutComparison({ comparison, status }: { comparison: Comparis
   const rank = (row: Row) => Number(isNamed(row)) + Number(isCause(row, named));
   const rows: Row[] = [
     { ...all, name: "All routes", wholeService: true },
-    { ...unidentified, name: "xDS and older callers" },
+    { ...unidentified, name: "xDS and third-party callers" },
     ...lostSessions(comparison),
     ...[...routes, ...rejected].toSorted((a, b) => rank(b) - rank(a)),
   ];

@@ -1,12 +1,9 @@
-import type { ComponentChildren } from "preact";
 import type { AnalysisResult, AuditEntry, RolloutDetail, RolloutStatus } from "../api.gen";
 import { applicableChecks, checkName, checkValue } from "../checks";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, type Tone } from "../components/layout";
 import {
-  explanation,
   failedAfterPromotion,
   isLive,
-  PromotionNotices,
   RolloutBadge,
   schedule,
   stateName,
@@ -22,7 +19,6 @@ import { rolloutLink, serviceLink } from "../router";
 import { usePermissions } from "../session";
 import { covers } from "../summary";
 import { RolloutActions } from "./rollout-actions";
-import { RolloutCause } from "./rollout-cause";
 import { RolloutCharts } from "./rollout-charts";
 import { AfterPromotion, RolloutComparison, SecondOpinions } from "./rollout-comparison";
 import { SummaryCard } from "./summary-card";
@@ -143,22 +139,6 @@ function Checks({ status, promoted }: { status: RolloutStatus; promoted: boolean
   );
 }
 
-/** Stands in for the summary, which hosts up to 0.7.0 do not send. */
-function Reason({ status, evidence }: { status: RolloutStatus; evidence: ComponentChildren }) {
-  return (
-    <>
-      {status.state === "STATE_ROLLED_BACK" ? (
-        <RolloutCause status={status} action={evidence} />
-      ) : (
-        <Notice tone={stateTone(status)} action={evidence}>
-          {explanation(status)}
-        </Notice>
-      )}
-      <PromotionNotices status={status} />
-    </>
-  );
-}
-
 function Explanation({ status, current, latest }: { status: RolloutStatus; current?: boolean; latest?: AuditEntry }) {
   const { summary, alarm, warnings = [] } = status;
   const advancing = status.state === "STATE_PROGRESSING" || status.state === "STATE_PENDING";
@@ -172,11 +152,7 @@ function Explanation({ status, current, latest }: { status: RolloutStatus; curre
   );
   return (
     <>
-      {summary ? (
-        <SummaryCard status={status} current={current} link={evidence} />
-      ) : (
-        <Reason status={status} evidence={evidence} />
-      )}
+      <SummaryCard status={status} current={current} link={evidence} />
       {alarm && !covers(summary, alarm) && <Notice tone="bad">{alarm}</Notice>}
       {warnings
         .filter((warning) => !covers(summary, warning))
@@ -268,7 +244,6 @@ export function Rollout({ service, id }: { service: string; id?: string }) {
         status && (
           <>
             Started <Ago ms={started} />
-            {!status.summary && status.seconds_left && ` · About ${duration(1000 * status.seconds_left)} left`}
             {ended && ` · Ran for ${duration(num(ended) - num(started))}`} · {status.id}
             {reason && ` · Reason: ${reason}`}
           </>

@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import type { RolloutStatus, StatusReply } from "../api.gen";
 import { openDialog } from "../components/dialog";
 import { Badge, Card, Empty, Facts, Loaded, Notice, Page, type Tone } from "../components/layout";
-import { isLive, PromotionNotices, stateName, stateTone, transition } from "../components/rollout-state";
+import { isLive } from "../components/rollout-state";
 import { basisPoints } from "../components/split";
 import { Table } from "../components/table";
 import { Version } from "../components/version";
@@ -24,17 +24,7 @@ function Release({ rollout }: { rollout: RolloutStatus }) {
   const link = (
     <a href={rolloutLink(rollout.service, rollout.id)}>{isLive(rollout) ? "Open rollout" : "Open report"}</a>
   );
-  if (rollout.summary) return <SummaryCard status={rollout} current link={link} />;
-  return (
-    <>
-      {isLive(rollout) && (
-        <Notice tone={stateTone(rollout)} action={link}>
-          Rollout <strong>{transition(rollout)}</strong> is {stateName(rollout).toLowerCase()}.
-        </Notice>
-      )}
-      <PromotionNotices status={rollout} />
-    </>
-  );
+  return <SummaryCard status={rollout} current link={link} />;
 }
 
 /** The alarms and warnings that the summary does not stand for. */
