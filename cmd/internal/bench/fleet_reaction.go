@@ -9,7 +9,7 @@ import (
 )
 
 // reactionTimes returns the median seconds that services with traffic take to drain an endpoint,
-// and to roll back badVariant. It uses the threshold gate, which every release has.
+// and to roll back badVariant. It uses the threshold gate.
 func (s *site) reactionTimes(services int) (drain, rollback float64, err error) {
 	const settle = 4 * time.Second // until the callers delay their reports again
 	drains, rollbacks := make([]float64, services), make([]float64, services)

@@ -122,7 +122,6 @@ func (s *idleServer) start() (err error) {
 	if err != nil {
 		return err
 	}
-	// An earlier release ignores the variable, but would reject the flag.
 	host, err := s.daemon("host", []string{"DONA_PLUGINS_IDLE_TIMEOUT=1m"}, "dona-host", "--config", s.dir+"/host/dona.yaml", "--debug-socket", s.dir+"/debug")
 	if err != nil {
 		return err

@@ -132,7 +132,7 @@ func TestInitCreatesAKeyOnlyForANewCluster(t *testing.T) {
 	systest.Long(t)
 	s := systest.New(t, systest.Programs(t))
 	c := s.StartCluster("", "a")
-	systest.Must(t, os.Remove(s.Path("a/data/ca/plugin-signing.pub"))) // as in a cluster of an earlier release
+	systest.Must(t, os.Remove(s.Path("a/data/ca/plugin-signing.pub"))) // a cluster need not have one
 	store := []string{"--store", "redis://" + c.Redis.Address, "--redis-password-file", s.Path("a.password")}
 	out, err := s.Run(s.Program("dona-host"), append([]string{"init", "b", "--join", "a/data"}, store...)...)
 	if err != nil || !strings.Contains(string(out), "also copy their public signing keys") {

@@ -100,7 +100,7 @@ func deploy(t *testing.T, programs string, s scenario) *deployment {
 	d.startCluster(systest.New(t, programs))
 	d.addLink("operator", d.Operator)
 	d.keys = d.readKeys()
-	if s.hasBoundary() && hasRegions {
+	if s.hasBoundary() {
 		d.boundary = newBoundary(d)
 	}
 	d.startUpstreams()
@@ -114,9 +114,7 @@ func deploy(t *testing.T, programs string, s scenario) *deployment {
 	d.MustDona("rollout start web --stable v1 --canary old --steps 50,100 --step 10m")
 	d.MustDona("rollout rollback web")
 	d.createKillSwitches()
-	if hasAutomaticRollouts {
-		d.site = deploySite(d)
-	}
+	d.site = deploySite(d)
 	d.startClients()
 	return d
 }
@@ -224,10 +222,8 @@ allocation:
   safetyMargin: 1s
   sessionTTL: 6s
 `, !d.scenario.exclusive, strings.Join(list, ", "), snapshotValidity)
-	// Older releases have no grace period.
-	withGrace := d.poolConfig + "  outageGrace: 1h\n"
-	if _, err := d.Dona("pool config check", d.Write("pool.yaml", withGrace)); err == nil && !d.scenario.exclusive {
-		d.poolConfig = withGrace
+	if !d.scenario.exclusive {
+		d.poolConfig += "  outageGrace: 1h\n"
 	}
 	d.Write("pool.yaml", d.poolConfig)
 }
@@ -236,13 +232,7 @@ allocation:
 // client's link.
 func (d *deployment) startAgent(name, path string) (link *systest.Link, identityDir string) {
 	link, identityDir = d.addLink(name, d.Link()), d.enroll(name, path)
-	env := link.Env()
-	config, err := os.ReadFile(d.Hosts[0].Config)
-	systest.Must(d.t, err)
-	if !strings.Contains(string(config), "renew_grace") { // older agents accept only one address
-		env = append(env, "DONA_BOOTSTRAP="+link.Bootstrap[0].Address)
-	}
-	d.start(name+"-agent", env, d.Program("dona"), "svid", "agent", "--socket", d.Path(name+".sock"), "--out", identityDir, "--ca-file", d.Bundle)
+	d.start(name+"-agent", link.Env(), d.Program("dona"), "svid", "agent", "--socket", d.Path(name+".sock"), "--out", identityDir, "--ca-file", d.Bundle)
 	return link, identityDir
 }
 

@@ -85,10 +85,7 @@ func (d *deployment) traffic() (tasks []func(context.Context)) {
 			})
 		}
 	}
-	if d.site != nil {
-		tasks = append(tasks, d.site.visitors()...)
-	}
-	return tasks
+	return append(tasks, d.site.visitors()...)
 }
 
 // probes watch the instances, the rollouts and the observer's own scheduling.
@@ -139,10 +136,7 @@ func runnableThreads() (n int) {
 
 // watchRollouts polls one host at a time, so that it sees states in their true order.
 func (d *deployment) watchRollouts(ctx context.Context) {
-	watched := services
-	if d.site != nil {
-		watched = append(slices.Clone(services), siteService)
-	}
+	watched := append(slices.Clone(services), siteService)
 	for host := 0; backoff.Sleep(ctx, 500*time.Millisecond) == nil; {
 		for _, service := range watched {
 			start := d.history.now()

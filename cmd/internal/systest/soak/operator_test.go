@@ -165,9 +165,6 @@ func (d *deployment) restoreConfiguration(restoreSite func() error) error {
 
 // release releases the store once the proxies have passed their first checks.
 func (d *deployment) release() error {
-	if help, _ := d.Dona("store --help"); !strings.Contains(string(help), "release") {
-		return nil // older releases hold nothing back
-	}
 	list, err := d.Dona("pool proxies")
 	if err != nil {
 		return err

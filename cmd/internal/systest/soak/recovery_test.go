@@ -23,10 +23,7 @@ func (d *deployment) warmedUp() error {
 	for _, service := range services {
 		err = errors.Join(err, d.history.servedBy(service, "v1"))
 	}
-	if d.site != nil {
-		err = errors.Join(err, d.history.servedBy(siteService, "v1"))
-	}
-	return err
+	return errors.Join(err, d.history.servedBy(siteService, "v1"))
 }
 
 // awaitRecovery checks that everything converges once the faults have ended.

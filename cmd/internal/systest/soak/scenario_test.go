@@ -46,10 +46,7 @@ func (s scenario) hosts() []string {
 // siteCallers returns the callers of the site, the busiest first. A caller with a wrong clock is
 // the only one, because otherwise the hosts would not need its reports.
 func (s scenario) siteCallers() []string {
-	switch {
-	case !hasAutomaticRollouts:
-		return nil
-	case s.affects(sdkClock):
+	if s.affects(sdkClock) {
 		return []string{"sdk"}
 	}
 	return []string{"proxy", "sdk"}

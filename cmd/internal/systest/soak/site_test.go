@@ -82,7 +82,7 @@ func deploySite(d *deployment) *site {
 
 // perform runs a part of an operation, which ends early at its first violation.
 func (s *site) perform(part func(*site)) {
-	if s == nil || part == nil || s.abandoned.Load() {
+	if part == nil || s.abandoned.Load() {
 		return
 	}
 	done := make(chan struct{})
@@ -263,7 +263,7 @@ func (s *site) intactVersion() (string, error) {
 
 // watchInstances checks that Dodona never stops the version that should serve.
 func (s *site) watchInstances(ctx context.Context) {
-	for s != nil && backoff.Sleep(ctx, probeInterval) == nil {
+	for backoff.Sleep(ctx, probeInterval) == nil {
 		if _, err := s.intactVersion(); err != nil {
 			s.history.violate(safeStops, err.Error())
 			s.abandoned.Store(true)
@@ -426,7 +426,7 @@ func (s *site) impairLink(i systest.Impairment) {
 
 // restoreOldestVersion is the operator's part after a fault has discarded the site's latest data.
 func (s *site) restoreOldestVersion() error {
-	if s == nil || s.abandoned.Load() {
+	if s.abandoned.Load() {
 		return nil
 	}
 	s.forgotten.Store(true)

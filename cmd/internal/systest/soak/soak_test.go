@@ -12,8 +12,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -31,13 +29,6 @@ var (
 	runs      = flag.Uint64("runs", 0, "number of consecutive seeds")
 	listOnly  = flag.Bool("scenarios", false, "print the scenarios without running them")
 )
-
-// hasAutomaticRollouts is false when the programs under test are too old to have them. The
-// deployment then has no site.
-var hasAutomaticRollouts bool
-
-// hasRegions is likewise false for programs without boundaries.
-var hasRegions bool
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && programs[os.Args[1]] != nil {
@@ -105,11 +96,6 @@ func TestSoak(t *testing.T) {
 		return
 	}
 	dir := systest.Programs(t)
-	hasAutomaticRollouts = exec.Command(filepath.Join(dir, "dona"), "run", "--variant", "v1", "--help").Run() == nil
-	hasRegions = exec.Command(filepath.Join(dir, "dona"), "region", "set", "--boundary", "b", "--help").Run() == nil
-	if (!hasAutomaticRollouts || !hasRegions) && os.Getenv("SYSTEST_BIN") == "" {
-		t.Fatal("dona run --help or dona region set --help failed; only the programs of an older commit may lack them")
-	}
 	// The relays of all seeds run in this process. With one thread per CPU, it would
 	// get too small a share of a busy machine and delay every store call.
 	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), 12))
