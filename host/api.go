@@ -14,6 +14,7 @@ func (h *Host) apiOptions() api.Options {
 	c, st := h.config.ControlPlane, h.store
 	o := api.Options{
 		Environment: h.config.Environment, Caps: api.Caps(h.config.Caps), Memory: memusage.Read, Health: h.health, Logger: h.log.Named("api"),
+		Alarms: &h.alarms,
 		Bounds: api.Bounds{
 			MessageBytes: c.MaxMessageBytes, Streams: uint32(c.MaxConcurrentStreams), StreamDuration: c.MaxStreamDuration,
 			KeepaliveTime: c.KeepaliveTime, KeepaliveTimeout: c.KeepaliveTimeout, KeepaliveMinTime: c.KeepaliveMinTime,

@@ -30,6 +30,9 @@ func (h *Host) loadState(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if err := h.store.Cluster.CheckVersions(ctx); err != nil {
+		return err
+	}
 	if err := h.store.Cluster.Claim(ctx); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/dodona-project/dodona/internal/oldtext"
+	"github.com/dodona-project/dodona/internal/versionskew"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/identity"
 	"github.com/dodona-project/dodona/sdk/shared/textfile"
@@ -43,7 +43,7 @@ func connect(ctx context.Context, o *options, log *slog.Logger) (name string, ho
 		conn, err := grpc.NewClient(address,
 			grpc.WithTransportCredentials(creds),
 			grpc.WithDisableServiceConfig(),
-			grpc.WithUnaryInterceptor(oldtext.Unary),
+			versionskew.DialOption(),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 10 * time.Second}),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/dodona-project/dodona/internal/versionskew"
 	"github.com/dodona-project/dodona/plugins"
 	"github.com/dodona-project/dodona/plugins/external"
 	"github.com/dodona-project/dodona/plugins/lock"
@@ -52,8 +53,7 @@ func (c *checker) reload(ctx context.Context, kind plugins.Kind, name string) er
 	return c.plugins.Reload(ctx, kind, name)
 }
 
-// inUse prefers the stored configurations to those of recent tasks, which are all that an
-// older host provides.
+// inUse prefers the stored configurations to those of recent tasks, which remain if the call fails.
 func (c *checker) inUse(ctx context.Context, id plugins.ID) ([]plugins.Instance, error) {
 	if stored, err := c.pins.Configs(ctx, id); err == nil {
 		return stored, nil
@@ -71,7 +71,7 @@ type pinClient struct {
 func dialPins(checkerID string, addresses []string, creds credentials.TransportCredentials) (*pinClient, error) {
 	p := &pinClient{checkerID: checkerID}
 	for _, address := range addresses {
-		conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig(),
+		conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig(), versionskew.DialOption(),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 20 * time.Second, Timeout: 5 * time.Second}),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Second, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 5 * time.Second}, MinConnectTimeout: 10 * time.Second}),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxPinMessage)))

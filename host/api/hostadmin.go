@@ -44,7 +44,10 @@ func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*don
 	info := s.Store.Info()
 	h := &donav1.HostStatus{
 		HostId: s.HostID, Version: s.Version, Store: info.Backend, Durability: info.Durability, StoreState: info.State,
-		StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity),
+		StoreUsedBytes: uint64(info.Usage.Used), StoreCapacityBytes: uint64(info.Usage.Capacity), StoreFormat: info.Format,
+	}
+	if s.Operate.FormatDue != nil {
+		h.FormatUpgradeUnix = max(s.Operate.FormatDue().Unix(), 0)
 	}
 	for _, a := range s.ownAlarms() {
 		addAlarm(h, a)

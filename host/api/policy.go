@@ -68,6 +68,7 @@ func ruleFor(method string, c *authz.Caller) admission.Rule {
 	return admission.Rule{
 		Allowed: r.allows(c), AnyRole: slices.Contains(r.Roles, Anyone), DevOnly: r.DevOnly,
 		MaxBytes: r.MaxBytes, Rate: r.Rate, Burst: r.Burst, Timeout: r.Deadline(), Class: admission.Class(r.Class),
+		Purpose: purposeOf(method, r),
 	}
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/ofrep"
 	"github.com/dodona-project/dodona/host/internal/domain/access"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/snapshot"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -60,6 +61,7 @@ type Options struct {
 	Revocations  Revocations         // nil = no certificate is revoked
 	Roles        *access.Mapping     // nil = only Dodona's own ID paths have roles
 	Monitor      *cluster.Monitor    // nil = the store is not shared
+	Alarms       *alarm.Set          // gets the clients with an unsupported version; may be nil
 }
 
 // Edge is the host's API on all transports, with shared limits and metrics.
@@ -94,7 +96,7 @@ func NewEdge(o Options) (*Edge, error) {
 				o.ControlPlane.Sessions.AwaitReconnects()
 			}
 		},
-		Environment: o.Environment, Published: admission.Environment(o.Published),
+		Environment: o.Environment, Published: admission.Environment(o.Published), Version: o.HostAdmin.Version, Alarms: o.Alarms,
 		Caps: admission.Caps(o.Caps), Bounds: admission.Bounds(o.Bounds), SendTimeout: o.SendTimeout, Memory: o.Memory,
 		Codec: xdsCodec{snapshot.Codec()}, Logger: o.Logger, Registerer: o.Registerer,
 	})

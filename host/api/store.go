@@ -9,6 +9,7 @@ import (
 	"hash"
 	"io"
 	"strings"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
@@ -27,6 +28,8 @@ type StoreOperations struct {
 	Others   func(ctx context.Context) ([]string, error)           // lists the other hosts; nil: the store is not shared
 	Backup   func(w io.Writer) error                               // nil: the store is not the host's own
 	Check    func(ctx context.Context) (fsck.Report, error)
+
+	FormatDue func() time.Time // when the store's format will be raised, or zero; optional
 
 	BackupArchive func(w io.Writer) error // only the archived audit segments
 

@@ -102,11 +102,17 @@ type Store interface {
 	Close() error
 }
 
+// Format is the newest version of the stored data, on either backend. A host opens the earlier
+// ones too, and rejects newer ones. Format 2 has the layout of format 1. It keeps out the hosts
+// that would ignore some of its records, such as regions.
+const Format = 2
+
 // Info describes a store to people.
 type Info struct {
 	Backend    string // embedded, redis
 	ID         string // of this data, made at its creation
 	Durability string // "durable", or "not durable: <why>"
+	Format     uint32 // of the data, as last seen; 0 = unknown
 	State      string // "ready", or what is wrong and what to do; "foreign: <why>"
 
 	// Kept is the newest revision of any record that was there when the store

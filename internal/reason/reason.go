@@ -4,11 +4,8 @@ package reason
 
 import (
 	"cmp"
-	"errors"
-	"regexp"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
@@ -32,44 +29,19 @@ const (
 	NoCompareGate    Reason = "no_compare_gate"
 	UnknownAction    Reason = "unknown_action"
 	NothingToCheck   Reason = "nothing_to_check" // the checker is registered, but no probe is configured
+
+	UnsupportedVersion Reason = "unsupported_version" // the call had no effect
 )
 
 // WarningKey is the gRPC trailer or HTTP header with a warning about a call that succeeded.
 const WarningKey = "dona-warning"
 
-const unaudited = "the action was not applied because its audit entry cannot be written"
-
-// releasedTexts identifies the errors of hosts up to 0.3.0. The first match wins. Clients of
-// those releases match these texts too, so the host must keep the ones that it still sends.
-var releasedTexts = []struct {
-	code   codes.Code
-	prefix string // a regular expression
-	reason Reason
-}{
-	{codes.Unavailable, "the store is unavailable", StoreUnavailable},
-	{codes.Unavailable, "this host is waiting for its store", StoreUnavailable},
-	{codes.Unavailable, unaudited + ": store: not available", StoreUnavailable},
-	{codes.Unavailable, unaudited + ": store: no space left", StoreFull},
-	{codes.Unavailable, unaudited, StoreUnusable},
-	{codes.Unavailable, "store: no space left", StoreFull},
-	{codes.Unavailable, "this host (lacks|does not have) the credentials for", NoCredentials},
-	{codes.Unavailable, "nothing to check", NothingToCheck},
-	{codes.Unauthenticated, "the client certificate has expired; reconnect with a new one", StaleCertificate},
-	{codes.Unauthenticated, "the client certificate is no longer trusted; reconnect with a new one", StaleCertificate},
-	{codes.ResourceExhausted, "no proxy is free, healthy and valid for long enough; matching proxies are being drained", ProxiesDraining},
-	{codes.Aborted, "the lease has ended: no heartbeat", LeaseExpired},
-	{codes.InvalidArgument, "steps has 0 percents", NoSteps},
-	{codes.InvalidArgument, "residency and all other settings are unset", NoSettings},
-	{codes.InvalidArgument, `.*"dona-compare": no analysis plugin`, NoCompareGate},
-	{codes.InvalidArgument, "action .*PROMOTE_ALL", UnknownAction}, // the host lists the actions that it knows
-}
-
 const causeKey = "cause"
 
-// Detail returns the status detail for r, which may be empty. Released values of
+// Detail returns the status detail for r, which may be empty. Documented values of
 // ErrorInfo.Reason, such as "audit", cover several reasons, so r travels in the metadata.
-func Detail(released string, r Reason) *errdetails.ErrorInfo {
-	info := &errdetails.ErrorInfo{Reason: cmp.Or(released, string(r)), Domain: "dona"}
+func Detail(documented string, r Reason) *errdetails.ErrorInfo {
+	info := &errdetails.ErrorInfo{Reason: cmp.Or(documented, string(r)), Domain: "dona"}
 	if r != "" {
 		info.Metadata = map[string]string{causeKey: string(r)}
 	}
@@ -78,20 +50,8 @@ func Detail(released string, r Reason) *errdetails.ErrorInfo {
 
 // Of returns the reason of the gRPC error that err is or wraps, or "".
 func Of(err error) Reason {
-	var rpcErr interface{ GRPCStatus() *status.Status } // status.Convert would keep the wrappers' text
-	if !errors.As(err, &rpcErr) {
-		return ""
-	}
-	s, info := rpcErr.GRPCStatus(), Info(err)
-	if cause := info.GetMetadata()[causeKey]; cause != "" {
-		return Reason(cause)
-	}
-	for _, text := range releasedTexts {
-		if s.Code() == text.code && regexp.MustCompile("^"+text.prefix).MatchString(s.Message()) {
-			return text.reason
-		}
-	}
-	return Reason(info.GetReason())
+	info := Info(err)
+	return Reason(cmp.Or(info.GetMetadata()[causeKey], info.GetReason()))
 }
 
 // Info returns the ErrorInfo of a gRPC error, or nil.

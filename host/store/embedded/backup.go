@@ -61,7 +61,7 @@ func (m *marker) Write(p []byte) (int, error) {
 // BackupInfo describes the contents of a backup.
 type BackupInfo struct {
 	Store        bool // false for an archive-only backup
-	Archive      bool // false for a copy of store.db or a backup by an older host
+	Archive      bool // false for a copy of store.db, or a backup that has only that
 	ArchiveFiles int
 }
 

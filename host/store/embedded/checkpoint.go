@@ -29,7 +29,7 @@ const (
 // would otherwise have to read the logs for, and is valid for one start.
 //
 // bbolt visits every page on opening unless its meta page points to a freelist, and
-// format 1 has none. So the freelist is left in an unreferenced page, and the meta page
+// the store has none. So the freelist is left in an unreferenced page, and the meta page
 // points to it only while the store opens.
 type checkpoint struct {
 	Commit      uint64 // bbolt transaction ID

@@ -171,10 +171,10 @@ func TestOpenRefuses(t *testing.T) {
 			db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
 			must(t, err)
 			must(t, db.Update(func(tx *bbolt.Tx) error {
-				return tx.Bucket([]byte("meta")).Put([]byte("format"), []byte{0, 0, 0, 2})
+				return tx.Bucket([]byte("meta")).Put([]byte("format"), []byte{0, 0, 0, store.Format + 1})
 			}))
 			must(t, db.Close())
-		}, "has format 2, but this version supports format 1"},
+		}, "has format 3, but this version supports up to 2"},
 		{"missing entry", func(t *testing.T, path string) {
 			db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: true})
 			must(t, err)

@@ -90,7 +90,8 @@ var _ store.Store = (*Store)(nil)
 
 // Open opens the store in dir, or creates both. The directory has to be for its
 // owner only (0700), its files too (0600). It is locked until Close: a second
-// Open of it, by any process, fails within LockTimeout.
+// Open of it, by any process, fails within LockTimeout. A store of an earlier format is
+// copied to store.db.format-N, and then raised to [store.Format].
 func Open(dir string, o Options) (*Store, error) {
 	o = o.withDefaults()
 	f, st, err := openFile(dir, o)
@@ -105,7 +106,7 @@ func Open(dir string, o Options) (*Store, error) {
 		issued:   st.revision,
 		reserved: f.head.reserved,
 		info: store.Info{Backend: "embedded", ID: hex.EncodeToString(f.head.id[:]), Durability: "durable",
-			Kept: newest(st), First: st.revision + 1},
+			Format: f.format, Kept: newest(st), First: st.revision + 1},
 	}
 	s := run(b, o)
 	s.file = f
@@ -134,7 +135,7 @@ func OpenMemory(o Options) *Store {
 		clock:    newClock(o.Clock, 0),
 		cur:      newState(),
 		reserved: revisionBlock,
-		info:     store.Info{Backend: "embedded", ID: newID().hex(), Durability: "not durable: kept in memory only", First: 1},
+		info:     store.Info{Backend: "embedded", ID: newID().hex(), Durability: "not durable: kept in memory only", Format: store.Format, First: 1},
 	}
 	return run(b, o)
 }

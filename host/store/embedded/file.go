@@ -21,6 +21,7 @@ type file struct {
 	dir       string
 	db        *bbolt.DB
 	data      *os.File // the file that db uses
+	format    uint32   // which each write records
 	head      head     // as it is on disk
 	persisted *state   // what is on disk; only its records, members and log heads are looked at
 	unlock    func() error
@@ -57,8 +58,8 @@ func (f *file) write(target *state, changed *dirty, reserved uint64, now int64) 
 	}
 	w.head.revision, w.head.reserved, w.head.clock = target.revision, reserved, max(now, f.head.clock)
 	if err = w.all(changed); err == nil {
-		value, _ := seal(kindHead, keyHead, w.head.rest())
-		err = tx.Bucket(bucketMeta).Put(keyHead, value)
+		meta := tx.Bucket(bucketMeta)
+		err = errors.Join(putFormat(meta, f.format), putHead(meta, w.head))
 	}
 	if err != nil {
 		_ = tx.Rollback()

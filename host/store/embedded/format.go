@@ -8,16 +8,14 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Format is the version of the data file's layout. A program reads the formats up to its
-// own and rejects newer ones. The file is a bbolt database without a free list. Its numbers
-// are big-endian, with these sizes in bytes:
+// The data file of formats 1 and 2 is a bbolt database without a free list. Its numbers are
+// big-endian, with these sizes in bytes:
 //
 //	bucket   key                                        value
-//	meta     program, format, head                      programName; Format (4); checksum, head
+//	meta     program, format, head                      programName; format (4); checksum, head
 //	records  record key                                 checksum (4), version (8), value
 //	indexes  name length (2), name, score (8), member   checksum
 //	logs     name length (2), name, sequence (8)        checksum, payload
-const Format = 1
 
 // Buckets and keys of the file.
 var (
@@ -176,8 +174,8 @@ func parseHead(rest []byte) (h head, err error) {
 	return h, nil
 }
 
-// The rest of format 1, whose buckets are listed at Format. Released hosts have written this
-// data, so keep it compatible. The file has bbolt's format version 2.
+// The rest of the format, whose buckets are listed at the top. A change requires a new
+// store.Format. The file has bbolt's format version 2.
 //
 // The head has these parts, with sizes in bytes:
 //

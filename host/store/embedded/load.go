@@ -42,12 +42,13 @@ func loadWith(path string, c *checkpoint) (*file, *state, error) {
 		l.state.logs.put(l.edit, log, logHead{last: last, stored: last, trimmed: l.first[log] - 1})
 	}
 	l.state.revision = l.head.revision
-	return &file{db: db, data: data, head: l.head, persisted: l.state.withoutTail()}, l.state, nil
+	return &file{db: db, data: data, format: l.format, head: l.head, persisted: l.state.withoutTail()}, l.state, nil
 }
 
 type loader struct {
 	edit    edit
 	state   *state
+	format  uint32
 	head    head
 	first   map[string]uint64 // entry of each log
 	last    map[string]uint64
@@ -66,8 +67,9 @@ func (l *loader) all(tx *bbolt.Tx) error {
 	if len(format) != 4 {
 		return fmt.Errorf("has no format version")
 	}
-	if n := binary.BigEndian.Uint32(format); n != Format {
-		return fmt.Errorf("has format %d, but this version supports format %d; use the version that wrote it, or a newer one", n, Format)
+	l.format = binary.BigEndian.Uint32(format)
+	if l.format == 0 || l.format > store.Format {
+		return fmt.Errorf("has format %d, but this version supports up to %d; use the version that wrote it, or a newer one", l.format, store.Format)
 	}
 	rest, _, err := unseal(kindHead, keyHead, meta.Get(keyHead))
 	if err == nil {

@@ -62,19 +62,31 @@ func openFile(dir string, o Options) (f *file, st *state, err error) {
 			return nil, nil, err
 		}
 	}
-	f.dir, f.unlock, f.space = dir, unlock, newSpace(dir, f.data)
+	f.dir, f.unlock = dir, unlock
+	if err := f.beginWrites(st, o); err != nil {
+		if f.logCheck != nil {
+			_ = f.logCheck.pin.Rollback()
+		}
+		_ = f.db.Close()
+		return nil, nil, err
+	}
+	return f, st, nil
+}
+
+// beginWrites makes the first write to a loaded file.
+func (f *file) beginWrites(st *state, o Options) error {
+	if err := f.raiseFormat(o.Logger); err != nil {
+		return err
+	}
+	f.space = newSpace(f.dir, f.data)
 	f.recordPages()
 	f.space.measure()
 	// From here on revisions of a new block are given out, whatever was.
 	st.revision = f.head.reserved
 	if _, err := f.write(st, newDirty(st.revision), f.head.reserved+revisionBlock, f.head.clock); err != nil {
-		if f.logCheck != nil {
-			_ = f.logCheck.pin.Rollback()
-		}
-		_ = f.db.Close()
-		return nil, nil, fmt.Errorf("store: %s: reserve revisions: %w", path, err)
+		return fmt.Errorf("store: %s: reserve revisions: %w", f.db.Path(), err)
 	}
-	return f, st, nil
+	return nil
 }
 
 func damaged(path string, err error) error {
@@ -122,7 +134,7 @@ func create(dir string, id id) error {
 		}
 		return errors.Join(
 			meta.Put(keyProgram, []byte(programName)),
-			putFormat(meta, Format),
+			putFormat(meta, store.Format),
 			putHead(meta, head{id: id}),
 		)
 	})

@@ -33,7 +33,7 @@ func ReadFile(path string, fn func(store.Store) error) error {
 	o := Options{}.withDefaults()
 	s := run(&backend{
 		disk: readDisk{f}, clock: newClock(o.Clock, f.head.clock), cur: st, issued: st.revision, reserved: st.revision + revisionBlock,
-		info:   store.Info{Backend: "embedded", Durability: "not durable: read only"},
+		info:   store.Info{Backend: "embedded", Durability: "not durable: read only", Format: f.format},
 		failed: store.ErrReadOnly,
 	}, o)
 	err = fn(s)

@@ -41,6 +41,7 @@ type backend struct {
 	link    *link // nil when there is none that may be used
 	why     *away // why not
 	seen    seen
+	format  uint32 // of the newest link
 	epoch   uint64
 	lastID  string        // generation of the newest link
 	changed chan struct{} // closed and made anew when link or why changes
@@ -115,6 +116,7 @@ func (b *backend) up(l *link, s *server, sub *redis.PubSub) {
 	l.epoch = b.epoch
 	b.link, b.why = l, nil
 	b.seen = b.seen.observe(s.found, l.durable)
+	b.format = uint32(s.found.Format)
 	b.broadcast()
 	b.mu.Unlock()
 	b.loops.Go(func() { b.listen(l, sub) })
@@ -208,7 +210,7 @@ func (b *backend) Now() time.Time { return b.clock.now() }
 func (b *backend) Info() store.Info {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	info := store.Info{Backend: "redis", ID: b.lastID, State: "ready", Durability: "not durable: the server is unavailable"}
+	info := store.Info{Backend: "redis", ID: b.lastID, Format: b.format, State: "ready", Durability: "not durable: the server is unavailable"}
 	if b.link == nil {
 		info.State = stateOf(b.why.err)
 		if errors.Is(b.why.err, store.ErrForeign) {

@@ -1,6 +1,6 @@
 package redis
 
-// Format 1 of the store on Redis. Released hosts share this data, so keep it compatible.
+// Formats 1 and 2 of the store on Redis. A change requires a new store.Format.
 //
 // All keys begin with the tag {dona:<cluster>}: and continue as follows. Binary numbers are
 // big-endian, and sizes are in bytes.
@@ -21,8 +21,8 @@ package redis
 // The generation record has these fields. Numbers are decimal in the first four, and have
 // 8 bytes in the others.
 //
-//	format       1; higher versions are rejected. A restore sets 4294967296, until its last
-//	             batch replaces that and deletes the set restoring.
+//	format       1 or 2; higher versions are rejected. A restore sets 4294967296, until its
+//	             last batch replaces that and deletes the set restoring.
 //	generation   the generation's number; each adoption begins a new one
 //	kept         the revision at the last jump
 //	first        the first revision after that jump
@@ -55,6 +55,6 @@ package redis
 //	{"format":1,"cluster":…,"seen":{"generation","id","revision","hard","durable"}}
 //
 // redis-<cluster>.unreplicated has the newest revision that the host acknowledged or published
-// without its replicas. A new master that lacks it raises an alarm. Older hosts ignore the file.
+// without its replicas. A new master that lacks it raises an alarm.
 //
 //	{"id":…,"revision":…}

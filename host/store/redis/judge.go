@@ -6,9 +6,6 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 )
 
-// Format is the version of the layout that this program writes. doc.go specifies it.
-const Format = 1
-
 // jump is what a new master or generation adds to the revision: more than any
 // revisions that were given out and lost.
 const jump = 1 << 32
@@ -83,8 +80,8 @@ func judge(s seen, f found, runID string) (verdict, string, error) {
 		return create, "", nil
 	case !f.Exists:
 		return foreign, "it is empty: " + known, nil
-	case f.Format > Format:
-		return foreign, "", fmt.Errorf("%w: the server's data has format %d, but this version supports up to %d; upgrade dona-host", store.ErrRefused, f.Format, Format)
+	case f.Format > store.Format:
+		return foreign, "", fmt.Errorf("%w: the server's data has format %d, but this version supports up to %d; upgrade dona-host", store.ErrRefused, f.Format, store.Format)
 	case f.Format == 0 || f.Generation == 0 || f.ID == "":
 		return foreign, "its generation record is corrupt", nil
 	case none:

@@ -55,8 +55,8 @@ func TestJudge(t *testing.T) {
 			t.Errorf("%s: verdict %d, %q, %v; want %d, %q", tt.name, v, text, err, tt.want, tt.text)
 		}
 	}
-	_, _, err := judge(known, with(func(f *found) { f.Format = 2 }), "run1")
-	if !errors.Is(err, store.ErrRefused) || !strings.Contains(err.Error(), "format 2, but this version supports up to 1") {
+	_, _, err := judge(known, with(func(f *found) { f.Format = store.Format + 1 }), "run1")
+	if !errors.Is(err, store.ErrRefused) || !strings.Contains(err.Error(), "format 3, but this version supports up to 2") {
 		t.Errorf("a newer format: %v", err)
 	}
 }

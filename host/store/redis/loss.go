@@ -21,7 +21,7 @@ const lossAlarmDuration = time.Hour
 // lossDetector raises an alarm when a new master lacks a change that this host has acknowledged
 // or published. Replicas receive writes in order, so it only tracks the newest such change.
 //
-// It has a file of its own, because older hosts reject a checkpoint with unknown fields.
+// It has a file of its own, because a checkpoint with unknown fields is rejected.
 type lossDetector struct {
 	file string
 	log  hclog.Logger

@@ -15,8 +15,8 @@ import (
 	"github.com/dodona-project/dodona/host/store/internal/dump"
 )
 
-// restoringFormat is the format of a store until its restore is complete. Older hosts
-// reject it as a future format, so no host uses or adopts a partial store.
+// restoringFormat is the format of a store until its restore is complete. No release
+// supports it, so no host uses or adopts a partial store.
 const restoringFormat = 1 << 32
 
 var errRestoring = fmt.Errorf("%w: a restore is in progress or was interrupted; wait for it, or run dona store restore again", store.ErrUnavailable)
@@ -115,7 +115,7 @@ func (r *restorer) load(ctx context.Context, d *dump.Dump) error {
 	if r.b.o.Replicas == 0 {
 		final.confirmed = d.Resume
 	}
-	r.queue("HSET", r.b.keys.meta, "format", Format, "generation", 1, "kept", d.Revision, "first", d.Resume+1)
+	r.queue("HSET", r.b.keys.meta, "format", d.Format, "generation", 1, "kept", d.Revision, "first", d.Resume+1)
 	r.queue("DEL", r.journal)
 	return r.send(ctx, final)
 }

@@ -34,6 +34,8 @@ var (
 	installSource string
 	//go:embed restore.lua
 	restoreSource string
+	//go:embed raise.lua
+	raiseSource string
 
 	commitScript  = redis.NewScript(headSource + forceSource + commitSource)
 	readScript    = redis.NewScript(headSource + clockSource + readSource)
@@ -42,6 +44,7 @@ var (
 	attendScript  = redis.NewScript(headSource + forceSource + attendSource)
 	installScript = redis.NewScript(forceSource + installSource)
 	restoreScript = redis.NewScript(forceSource + restoreSource)
+	raiseScript   = redis.NewScript(forceSource + raiseSource)
 )
 
 // keys names what is ours on the server. All keys carry the same tag, so that a

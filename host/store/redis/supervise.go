@@ -105,6 +105,7 @@ func (b *backend) probe(ctx context.Context, l *link) error {
 	l.durable = durable
 	if b.link == l {
 		b.seen = b.seen.observe(s.found, durable)
+		b.format = uint32(s.found.Format)
 	}
 	b.mu.Unlock()
 	b.attend(l)
@@ -159,7 +160,7 @@ func (b *backend) connect(ctx context.Context) error {
 			b.miss(ctx, c, before, &s)
 			return foreignError(text)
 		case create:
-			_, err = b.install(ctx, c, &s, &state{id: newToken()}, "format", Format, "generation", 1, "kept", 0, "first", 1)
+			_, err = b.install(ctx, c, &s, &state{id: newToken()}, "format", store.Format, "generation", 1, "kept", 0, "first", 1)
 		case takeOver:
 			err = b.takeOver(ctx, c, &s, before)
 		default:
@@ -370,7 +371,7 @@ func (b *backend) adoptFound(ctx context.Context, actor, reason string) error {
 	if b.o.Replicas == 0 {
 		st.confirmed = revision
 	}
-	done, err := b.install(ctx, c, &s, st, "format", Format, "generation", generation, "kept", f.Revision, "first", revision+1,
+	done, err := b.install(ctx, c, &s, st, "format", b.formatToAdopt(f), "generation", generation, "kept", f.Revision, "first", revision+1,
 		"adopted", reason, "adopted_by", actor, "adopted_was", text, "missed", "")
 	if err != nil {
 		return explain(err)

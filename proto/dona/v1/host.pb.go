@@ -602,6 +602,8 @@ type HostStatus struct {
 	StoreCapacityBytes uint64                 `protobuf:"varint,10,opt,name=store_capacity_bytes,json=storeCapacityBytes,proto3" json:"store_capacity_bytes,omitempty"` // 0 = unlimited or unknown
 	Warnings           []string               `protobuf:"bytes,11,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                  // only from AdoptStore: the rollouts that resume
 	TypedAlarms        []*Alert               `protobuf:"bytes,12,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`                         // one for each of alarms, in the same order
+	StoreFormat        uint32                 `protobuf:"varint,13,opt,name=store_format,json=storeFormat,proto3" json:"store_format,omitempty"`                        // 0 = unknown, because the host has not reached its store
+	FormatUpgradeUnix  int64                  `protobuf:"varint,14,opt,name=format_upgrade_unix,json=formatUpgradeUnix,proto3" json:"format_upgrade_unix,omitempty"`    // Redis: the earliest time at which the hosts raise store_format; 0 = none is pending
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -718,6 +720,20 @@ func (x *HostStatus) GetTypedAlarms() []*Alert {
 		return x.TypedAlarms
 	}
 	return nil
+}
+
+func (x *HostStatus) GetStoreFormat() uint32 {
+	if x != nil {
+		return x.StoreFormat
+	}
+	return 0
+}
+
+func (x *HostStatus) GetFormatUpgradeUnix() int64 {
+	if x != nil {
+		return x.FormatUpgradeUnix
+	}
+	return 0
 }
 
 type AdoptStoreRequest struct {
@@ -2187,7 +2203,7 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\"\x10\n" +
-	"\x0eGetHostRequest\"\x9d\x03\n" +
+	"\x0eGetHostRequest\"\xf0\x03\n" +
 	"\n" +
 	"HostStatus\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x18\n" +
@@ -2206,7 +2222,9 @@ const file_dona_v1_host_proto_rawDesc = "" +
 	"\x14store_capacity_bytes\x18\n" +
 	" \x01(\x04R\x12storeCapacityBytes\x12\x1a\n" +
 	"\bwarnings\x18\v \x03(\tR\bwarnings\x121\n" +
-	"\ftyped_alarms\x18\f \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\"+\n" +
+	"\ftyped_alarms\x18\f \x03(\v2\x0e.dona.v1.AlertR\vtypedAlarms\x12!\n" +
+	"\fstore_format\x18\r \x01(\rR\vstoreFormat\x12.\n" +
+	"\x13format_upgrade_unix\x18\x0e \x01(\x03R\x11formatUpgradeUnix\"+\n" +
 	"\x11AdoptStoreRequest\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"-\n" +
 	"\x13ReleaseStoreRequest\x12\x16\n" +

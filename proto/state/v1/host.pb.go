@@ -34,8 +34,9 @@ type HostRecord struct {
 	Process            string                 `protobuf:"bytes,6,opt,name=process,proto3" json:"process,omitempty"`                                                     // two processes with one id are two data directories that were one
 	Authorities        []string               `protobuf:"bytes,7,rep,name=authorities,proto3" json:"authorities,omitempty"`                                             // key ids of the authorities whose keys it has
 	Installed          *HostPlugins           `protobuf:"bytes,15,opt,name=installed,proto3" json:"installed,omitempty"`                                                // absent if the host does not report its plugins
-	RunsAfterPromotion bool                   `protobuf:"varint,16,opt,name=runs_after_promotion,json=runsAfterPromotion,proto3" json:"runs_after_promotion,omitempty"` // it knows AnalysisQuery.after_promotion_seconds
+	RunsAfterPromotion bool                   `protobuf:"varint,16,opt,name=runs_after_promotion,json=runsAfterPromotion,proto3" json:"runs_after_promotion,omitempty"` // always true; only hosts of 0.9.0 read it
 	EnforcesBoundaries bool                   `protobuf:"varint,17,opt,name=enforces_boundaries,json=enforcesBoundaries,proto3" json:"enforces_boundaries,omitempty"`   // it knows regions
+	Format             uint32                 `protobuf:"varint,18,opt,name=format,proto3" json:"format,omitempty"`                                                     // the newest store format that it supports; 0 = 1
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -140,6 +141,66 @@ func (x *HostRecord) GetEnforcesBoundaries() bool {
 	return false
 }
 
+func (x *HostRecord) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
+}
+
+// store/format: the wait before the format of a shared store is raised.
+type FormatWait struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SinceMs       int64                  `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // store clock; every host that was seen since then supports the new format
+	SeenMs        int64                  `protobuf:"varint,2,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`    // when a host last confirmed that
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormatWait) Reset() {
+	*x = FormatWait{}
+	mi := &file_state_v1_host_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormatWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormatWait) ProtoMessage() {}
+
+func (x *FormatWait) ProtoReflect() protoreflect.Message {
+	mi := &file_state_v1_host_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormatWait.ProtoReflect.Descriptor instead.
+func (*FormatWait) Descriptor() ([]byte, []int) {
+	return file_state_v1_host_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *FormatWait) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *FormatWait) GetSeenMs() int64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return 0
+}
+
 // store/adopted: the newest generation of a shared store whose adoption is in the
 // audit chain of the hosts.
 type Adopted struct {
@@ -152,7 +213,7 @@ type Adopted struct {
 
 func (x *Adopted) Reset() {
 	*x = Adopted{}
-	mi := &file_state_v1_host_proto_msgTypes[1]
+	mi := &file_state_v1_host_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -164,7 +225,7 @@ func (x *Adopted) String() string {
 func (*Adopted) ProtoMessage() {}
 
 func (x *Adopted) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[1]
+	mi := &file_state_v1_host_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -177,7 +238,7 @@ func (x *Adopted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adopted.ProtoReflect.Descriptor instead.
 func (*Adopted) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{1}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Adopted) GetGeneration() uint64 {
@@ -205,7 +266,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_state_v1_host_proto_msgTypes[2]
+	mi := &file_state_v1_host_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -217,7 +278,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[2]
+	mi := &file_state_v1_host_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -230,7 +291,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{2}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Restored) GetSinceMs() int64 {
@@ -258,7 +319,7 @@ type Replicas struct {
 
 func (x *Replicas) Reset() {
 	*x = Replicas{}
-	mi := &file_state_v1_host_proto_msgTypes[3]
+	mi := &file_state_v1_host_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +331,7 @@ func (x *Replicas) String() string {
 func (*Replicas) ProtoMessage() {}
 
 func (x *Replicas) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[3]
+	mi := &file_state_v1_host_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +344,7 @@ func (x *Replicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicas.ProtoReflect.Descriptor instead.
 func (*Replicas) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Replicas) GetCount() uint32 {
@@ -304,7 +365,7 @@ type Owner struct {
 
 func (x *Owner) Reset() {
 	*x = Owner{}
-	mi := &file_state_v1_host_proto_msgTypes[4]
+	mi := &file_state_v1_host_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -316,7 +377,7 @@ func (x *Owner) String() string {
 func (*Owner) ProtoMessage() {}
 
 func (x *Owner) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[4]
+	mi := &file_state_v1_host_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -329,7 +390,7 @@ func (x *Owner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Owner.ProtoReflect.Descriptor instead.
 func (*Owner) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Owner) GetTrustDomain() string {
@@ -357,7 +418,7 @@ type HostPlugin struct {
 
 func (x *HostPlugin) Reset() {
 	*x = HostPlugin{}
-	mi := &file_state_v1_host_proto_msgTypes[5]
+	mi := &file_state_v1_host_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -369,7 +430,7 @@ func (x *HostPlugin) String() string {
 func (*HostPlugin) ProtoMessage() {}
 
 func (x *HostPlugin) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[5]
+	mi := &file_state_v1_host_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -382,7 +443,7 @@ func (x *HostPlugin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPlugin.ProtoReflect.Descriptor instead.
 func (*HostPlugin) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HostPlugin) GetKind() string {
@@ -457,7 +518,7 @@ type HostPlugins struct {
 
 func (x *HostPlugins) Reset() {
 	*x = HostPlugins{}
-	mi := &file_state_v1_host_proto_msgTypes[6]
+	mi := &file_state_v1_host_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -469,7 +530,7 @@ func (x *HostPlugins) String() string {
 func (*HostPlugins) ProtoMessage() {}
 
 func (x *HostPlugins) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[6]
+	mi := &file_state_v1_host_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -482,7 +543,7 @@ func (x *HostPlugins) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPlugins.ProtoReflect.Descriptor instead.
 func (*HostPlugins) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HostPlugins) GetPlugins() []*HostPlugin {
@@ -504,7 +565,7 @@ type JobLease struct {
 
 func (x *JobLease) Reset() {
 	*x = JobLease{}
-	mi := &file_state_v1_host_proto_msgTypes[7]
+	mi := &file_state_v1_host_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +577,7 @@ func (x *JobLease) String() string {
 func (*JobLease) ProtoMessage() {}
 
 func (x *JobLease) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[7]
+	mi := &file_state_v1_host_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +590,7 @@ func (x *JobLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
 func (*JobLease) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JobLease) GetHost() string {
@@ -563,7 +624,7 @@ type PluginTasks struct {
 
 func (x *PluginTasks) Reset() {
 	*x = PluginTasks{}
-	mi := &file_state_v1_host_proto_msgTypes[8]
+	mi := &file_state_v1_host_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +636,7 @@ func (x *PluginTasks) String() string {
 func (*PluginTasks) ProtoMessage() {}
 
 func (x *PluginTasks) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_host_proto_msgTypes[8]
+	mi := &file_state_v1_host_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +649,7 @@ func (x *PluginTasks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginTasks.ProtoReflect.Descriptor instead.
 func (*PluginTasks) Descriptor() ([]byte, []int) {
-	return file_state_v1_host_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_host_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PluginTasks) GetTasks() []*v1.PluginTask {
@@ -602,7 +663,7 @@ var File_state_v1_host_proto protoreflect.FileDescriptor
 
 const file_state_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xd6\x02\n" +
+	"\x13state/v1/host.proto\x12\bstate.v1\x1a\x1ddona/v1/cluster_plugins.proto\"\xee\x02\n" +
 	"\n" +
 	"HostRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -615,7 +676,12 @@ const file_state_v1_host_proto_rawDesc = "" +
 	"\vauthorities\x18\a \x03(\tR\vauthorities\x123\n" +
 	"\tinstalled\x18\x0f \x01(\v2\x15.state.v1.HostPluginsR\tinstalled\x120\n" +
 	"\x14runs_after_promotion\x18\x10 \x01(\bR\x12runsAfterPromotion\x12/\n" +
-	"\x13enforces_boundaries\x18\x11 \x01(\bR\x12enforcesBoundaries\"=\n" +
+	"\x13enforces_boundaries\x18\x11 \x01(\bR\x12enforcesBoundaries\x12\x16\n" +
+	"\x06format\x18\x12 \x01(\rR\x06format\"@\n" +
+	"\n" +
+	"FormatWait\x12\x19\n" +
+	"\bsince_ms\x18\x01 \x01(\x03R\asinceMs\x12\x17\n" +
+	"\aseen_ms\x18\x02 \x01(\x03R\x06seenMs\"=\n" +
 	"\aAdopted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -663,28 +729,29 @@ func file_state_v1_host_proto_rawDescGZIP() []byte {
 	return file_state_v1_host_proto_rawDescData
 }
 
-var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_state_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_state_v1_host_proto_goTypes = []any{
 	(*HostRecord)(nil),    // 0: state.v1.HostRecord
-	(*Adopted)(nil),       // 1: state.v1.Adopted
-	(*Restored)(nil),      // 2: state.v1.Restored
-	(*Replicas)(nil),      // 3: state.v1.Replicas
-	(*Owner)(nil),         // 4: state.v1.Owner
-	(*HostPlugin)(nil),    // 5: state.v1.HostPlugin
-	(*HostPlugins)(nil),   // 6: state.v1.HostPlugins
-	(*JobLease)(nil),      // 7: state.v1.JobLease
-	(*PluginTasks)(nil),   // 8: state.v1.PluginTasks
-	(*v1.PluginTask)(nil), // 9: dona.v1.PluginTask
+	(*FormatWait)(nil),    // 1: state.v1.FormatWait
+	(*Adopted)(nil),       // 2: state.v1.Adopted
+	(*Restored)(nil),      // 3: state.v1.Restored
+	(*Replicas)(nil),      // 4: state.v1.Replicas
+	(*Owner)(nil),         // 5: state.v1.Owner
+	(*HostPlugin)(nil),    // 6: state.v1.HostPlugin
+	(*HostPlugins)(nil),   // 7: state.v1.HostPlugins
+	(*JobLease)(nil),      // 8: state.v1.JobLease
+	(*PluginTasks)(nil),   // 9: state.v1.PluginTasks
+	(*v1.PluginTask)(nil), // 10: dona.v1.PluginTask
 }
 var file_state_v1_host_proto_depIdxs = []int32{
-	6, // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
-	5, // 1: state.v1.HostPlugins.plugins:type_name -> state.v1.HostPlugin
-	9, // 2: state.v1.PluginTasks.tasks:type_name -> dona.v1.PluginTask
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	7,  // 0: state.v1.HostRecord.installed:type_name -> state.v1.HostPlugins
+	6,  // 1: state.v1.HostPlugins.plugins:type_name -> state.v1.HostPlugin
+	10, // 2: state.v1.PluginTasks.tasks:type_name -> dona.v1.PluginTask
+	3,  // [3:3] is the sub-list for method output_type
+	3,  // [3:3] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_host_proto_init() }
@@ -698,7 +765,7 @@ func file_state_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_host_proto_rawDesc), len(file_state_v1_host_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -27,6 +27,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/dodona-project/dodona/internal/versionskew"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/svidinfo"
 )
@@ -163,7 +164,7 @@ func renewAt(ctx context.Context, address string, config *tls.Config, id spiffei
 }
 
 func issueAt(ctx context.Context, address string, creds credentials.TransportCredentials, req *donav1.IssueSvidRequest) (*SVID, error) {
-	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig())
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds), grpc.WithDisableServiceConfig(), versionskew.DialOption())
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/oldtext"
+	"github.com/dodona-project/dodona/internal/versionskew"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona"
@@ -107,10 +107,11 @@ func (a *App) Dial(ctx context.Context, creds credentials.TransportCredentials) 
 	c.resolver.InitialState(resolved(c.addresses))
 	c.GRPC, err = grpc.NewClient(c.resolver.Scheme()+":///hosts",
 		grpc.WithResolvers(c.resolver),
-		grpc.WithChainUnaryInterceptor(oldtext.Unary, c.failOverUnary),
-		grpc.WithChainStreamInterceptor(oldtext.Stream, c.failOverStream),
+		grpc.WithChainUnaryInterceptor(c.failOverUnary),
+		grpc.WithChainStreamInterceptor(c.failOverStream),
 		grpc.WithTransportCredentials(recordingCredentials{creds, c}),
 		perCall,
+		versionskew.DialOption(),
 		grpc.WithContextDialer(c.dial),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}), // a watch leaves a silent host
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),

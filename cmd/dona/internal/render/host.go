@@ -3,6 +3,7 @@ package render
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -27,6 +28,10 @@ func (s Style) Host(h *donav1.HostStatus) []string {
 		"store        " + Clean(h.GetStore()),
 		"state        " + state,
 		"durability   " + durability,
+	}
+	if due := h.GetFormatUpgradeUnix(); due != 0 {
+		out = append(out, fmt.Sprintf("format       %d; you can go back without a restore until %s",
+			h.GetStoreFormat(), time.Unix(due, 0).UTC().Format(time.RFC3339)))
 	}
 	if used, capacity := float64(h.GetStoreUsedBytes())/(1<<20), float64(h.GetStoreCapacityBytes())/(1<<20); capacity > 0 {
 		out = append(out, fmt.Sprintf("usage        %.1f of %.1f MiB (%.0f%%)", used, capacity, 100*used/capacity))

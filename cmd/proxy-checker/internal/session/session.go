@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/versionskew"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 
@@ -169,6 +170,7 @@ func (s *Session) dial() (hosts []*grpc.ClientConn, err error) {
 	for _, address := range s.config.Addresses {
 		conn, err := grpc.NewClient(address,
 			grpc.WithTransportCredentials(s.config.Credentials), grpc.WithDisableServiceConfig(), grpc.WithConnectParams(reconnect),
+			versionskew.DialOption(),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 20 * time.Second, Timeout: 5 * time.Second}))
 		if err != nil {
 			for _, h := range hosts {

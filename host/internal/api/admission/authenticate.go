@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/api/rpcstatus"
 	"github.com/dodona-project/dodona/host/internal/domain/access"
+	"github.com/dodona-project/dodona/internal/versionskew"
 )
 
 // Client is the result of authentication.
@@ -23,6 +25,7 @@ type Client struct {
 	*authz.Caller
 	Invalidated context.Context // cancelled with a status when the credential stops being valid; may be nil
 	address     string          // without the port
+	version     string          // as the client states it; may be empty
 }
 
 // ErrNoCredential rejects an HTTP request that has no usable credential.
@@ -51,6 +54,9 @@ func (g *Guard) anonymous() *authz.Caller {
 // authenticateGRPC authenticates a gRPC call by its connection's certificate.
 func (g *Guard) authenticateGRPC(ctx context.Context) (Client, error) {
 	c := Client{Caller: g.anonymous()}
+	if stated := metadata.ValueFromIncomingContext(ctx, versionskew.Key); len(stated) > 0 {
+		c.version = stated[0]
+	}
 	if p, ok := peer.FromContext(ctx); ok {
 		if conn, ok := p.AuthInfo.(*peerConn); ok {
 			if err := conn.checkValid(time.Now()); err != nil {
@@ -72,6 +78,7 @@ func (g *Guard) authenticateGRPC(ctx context.Context) (Client, error) {
 // over a certificate. A host with mTLS accepts tokens only over TLS.
 func (g *Guard) Authenticate(r *http.Request) (c Client, err error) {
 	c.address, _, _ = net.SplitHostPort(r.RemoteAddr)
+	c.version = r.Header.Get(versionskew.Key)
 	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	text = strings.TrimSpace(text)
 	switch {

@@ -39,6 +39,7 @@ type Guard struct {
 	codec    requestCodec
 	shedder  loadShedder
 	conns    *connGate
+	versions *versionCheck
 }
 
 // New returns a guard and registers its metrics.
@@ -48,8 +49,12 @@ func New(o Options) (*Guard, error) {
 	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
+	versions := &versionCheck{host: o.Version, unsupported: map[instance]*activity{}}
+	if o.Alarms != nil {
+		o.Alarms.Poll("version", versions.alarms)
+	}
 	return &Guard{
-		opts: o, limiters: newRateLimiters(), lookups: newRateLimiters(), metrics: m,
+		opts: o, limiters: newRateLimiters(), lookups: newRateLimiters(), metrics: m, versions: versions,
 		codec: requestCodec{o.Codec, new(sync.Map)}, shedder: loadShedder{read: o.Memory}, conns: newConnGate(o, m),
 	}, nil
 }
@@ -64,9 +69,9 @@ func (g *Guard) MaxMessageBytes() int { return g.opts.Bounds.MessageBytes }
 func (g *Guard) SendTimeout() time.Duration { return g.opts.SendTimeout }
 
 // Serve runs one call of an authenticated client: authorization by role, load
-// shedding, rate and concurrency limits, deadline, panic recovery, error mapping and
-// metrics. req is nil if it is not decoded yet. The transport must pass every decoded
-// request to [authz.Caller.Authorize].
+// shedding, rate and concurrency limits, the client's version, deadline, panic recovery,
+// error mapping and metrics. req is nil if it is not decoded yet. The transport must pass
+// every decoded request to [authz.Caller.Authorize].
 func (g *Guard) Serve(ctx context.Context, c Client, method string, stream bool, req any, run func(ctx context.Context, maxBytes int) error) (err error) {
 	begin := time.Now()
 	defer func() { g.metrics.observe(method, err, time.Since(begin)) }()
@@ -80,6 +85,11 @@ func (g *Guard) Serve(ctx context.Context, c Client, method string, stream bool,
 	if err := g.admit(ctx, c, method, &rule, stream, req); err != nil {
 		return err
 	}
+	done, err := g.versions.admit(c, rule.Purpose)
+	if err != nil {
+		return err
+	}
+	defer done()
 	if limit := g.opts.Caps.StreamsPerPeer; limit > 0 && !g.opts.Dev {
 		key := peerKey{c.Actor, c.address}
 		if !g.conns.acquireCall(key) {

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 	"github.com/dodona-project/dodona/host/internal/domain/access"
 	"github.com/dodona-project/dodona/host/internal/state/cluster"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 )
 
 // Options configures a [Guard]. Fields without a comment are documented in api.Options.
@@ -33,6 +34,8 @@ type Options struct {
 	Monitor         *cluster.Monitor
 	Environment     string
 	Published       Environment
+	Version         string // of the host
+	Alarms          *alarm.Set
 
 	Caps        Caps
 	Bounds      Bounds

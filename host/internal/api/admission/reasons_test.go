@@ -24,8 +24,7 @@ func (s failingStore) Update(context.Context, store.Durability, func(store.Tx) e
 	return s.err
 }
 
-// Current clients need only an error's details, and released clients only its text.
-func TestErrorsHaveAReasonAndTheirReleasedText(t *testing.T) {
+func TestErrorsHaveAReason(t *testing.T) {
 	audited := func(err error) error {
 		return audit.Guard(failingStore{err: err}).Update(t.Context(), store.Hard, nil)
 	}
@@ -41,16 +40,10 @@ func TestErrorsHaveAReasonAndTheirReleasedText(t *testing.T) {
 	} {
 		for _, err := range errs {
 			sent := status.Convert(rpcstatus.FromError(hclog.NewNullLogger(), "method", err))
-			reworded, released := sent.Proto(), sent.Proto()
+			reworded := sent.Proto()
 			reworded.Message = "other words"
-			if got := reason.Of(status.ErrorProto(reworded)); got != want {
+			if got := reason.Of(fmt.Errorf("wrapped: %w", status.ErrorProto(reworded))); got != want {
 				t.Errorf("the details of %q give %q, want %q", sent.Message(), got, want)
-			}
-			if reason.Info(sent.Err()).GetMetadata() != nil {
-				released.Details = nil
-			}
-			if got := reason.Of(fmt.Errorf("wrapped: %w", status.ErrorProto(released))); got != want {
-				t.Errorf("the text %q gives %q, want %q", sent.Message(), got, want)
 			}
 		}
 	}

@@ -14,6 +14,7 @@ type Rule struct {
 	Burst    int
 	Timeout  time.Duration
 	Class    Class
+	Purpose  Purpose
 }
 
 // Class is a call's priority in load shedding, from lowest to highest.

@@ -1,7 +1,6 @@
 // Package backup writes and reads the part of a backup that holds a host's files: Magic, a tar
 // stream of segments/CHAIN/FILE, an optional second one of cluster plugin artifacts, and the
-// SHA-256 of all that. Readers up to 0.3.0 stop after the first stream. The embedded store and
-// package hoststore call it.
+// SHA-256 of all that. The embedded store and package hoststore call it.
 package backup
 
 import (

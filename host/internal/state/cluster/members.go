@@ -82,7 +82,7 @@ func (n *Node) heartbeat(ctx context.Context, addr string, authorities []string)
 		if err := store.Save(tx, memberKey(n.o.HostID), &statev1.HostRecord{
 			Id: n.o.HostID, Version: n.o.Version, Grpc: addr, Process: n.process,
 			StartedMs: joined, SeenMs: now.UnixMilli(), Authorities: authorities, Installed: installed, RunsAfterPromotion: true,
-			EnforcesBoundaries: true,
+			EnforcesBoundaries: true, Format: store.Format,
 		}); err != nil {
 			return err
 		}

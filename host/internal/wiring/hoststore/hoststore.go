@@ -80,6 +80,7 @@ type Handle struct {
 	Cluster *cluster.Node
 
 	config *config.Config
+	format *cluster.FormatUpgrade // nil for the embedded store, which is raised when it opens
 }
 
 // New reads or generates the host ID. It does not access the store.
@@ -94,6 +95,9 @@ func New(o Options) (*Handle, error) {
 		Store: h.Store, Shared: h.Shared, Audit: h.Audit, HostID: id, Version: o.Version, Plugins: o.Plugins,
 		TrustDomain: c.TrustDomain, Replicas: c.RedisReplicas, Alarms: o.Alarms, Logger: o.Logger,
 	})
+	if s, ok := h.Store.(*redis.Store); ok {
+		h.format = cluster.NewFormatUpgrade(h.Cluster, s.RaiseFormat)
+	}
 	return h, nil
 }
 
@@ -108,7 +112,10 @@ func (h *Handle) Loops(address string, caKeys func() []string) []loop.Loop {
 		loop.New("clock", h.Cluster.WatchClock),
 	}
 	if h.Shared {
-		loops = append(loops, loop.New("store monitor", h.Cluster.Monitor.Run))
+		loops = append(loops, loop.New("store monitor", h.Cluster.Monitor.Run), loop.New("versions", h.Cluster.WatchVersions))
+	}
+	if h.format != nil {
+		loops = append(loops, loop.New("format", h.format.Run))
 	}
 	return loops
 }
@@ -138,6 +145,7 @@ func (h *Handle) Operations() api.StoreOperations {
 			return err
 		}
 		o.Recorded, o.Others = h.Cluster.RecordAdoption, h.Cluster.Others
+		o.FormatDue = h.format.Due
 	}
 	return o
 }

@@ -11,6 +11,7 @@ import (
 
 // Dump is the contents of a store. It is readable only during the call that receives it.
 type Dump struct {
+	Format   uint32
 	Revision uint64    // of the contents
 	Resume   uint64    // above every revision that the source can have issued since
 	Clock    time.Time // the store's clock, which must not fall
