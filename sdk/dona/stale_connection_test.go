@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/reason/reasontest"
 )
 
 func TestExpiredConnectionDoesNotProlongTheBackoff(t *testing.T) {
@@ -20,7 +22,7 @@ func TestExpiredConnectionDoesNotProlongTheBackoff(t *testing.T) {
 			defer h.mu.Unlock()
 			h.watchErr = err
 		}
-		reject(status.Error(codes.Unauthenticated, "the client certificate has expired; reconnect with a new one"))
+		reject(reasontest.Error(codes.Unauthenticated, reason.StaleCertificate, "the client certificate has expired; reconnect with a new one"))
 		c := d.client(t, hostA, 0.99)
 		defer c.Close()
 		svc := c.Service("checkout")

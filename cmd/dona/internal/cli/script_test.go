@@ -18,6 +18,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/dodona-project/dodona/host/loopback"
+	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/reason/reasontest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -41,6 +43,7 @@ func fakeOf(ts *testscript.TestScript) *fakeHost { return ts.Value(hostKey{}).(*
 //	host warn TEXT...   the warning of each publication
 //	host cut, host lie  its backups end early, or are not what it says
 //	host refuse CODE TEXT...  answer everything with an error
+//	host full           reject everything, because its store is full
 //	host silent         answer nothing
 //	host drop           break the next two watches after their first reply, and
 //	                    end the next two followed logs after their last line
@@ -141,6 +144,8 @@ func hostCommand(ts *testscript.TestScript, _ bool, args []string) {
 		n, err := strconv.ParseUint(args[1], 10, 32)
 		ts.Check(err)
 		f.refuse = status.Error(codes.Code(n), strings.Join(args[2:], " "))
+	case "full":
+		f.refuse = reasontest.Error(codes.Unavailable, reason.StoreFull, "store: no space left")
 	case "drop":
 		f.drops = 2
 	case "leave":

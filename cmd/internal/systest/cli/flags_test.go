@@ -106,7 +106,7 @@ func TestValueFlagCommands(t *testing.T) {
 		{0, "flag set web size --default 3 --disabled", "disabled"},
 		{0, "explain web --flag size --attr tenant:int=42", "is 3: REASON_DISABLED"},
 		{0, "explain web --flag dark --attr tenant:int=42", "no match (it serves 3)"},
-		{0, "flag set web old --match '@now after 2099-01-01 -> split a=1,b=3'", "skip the whole flag"},
+		{0, "flag set web old --match '@now after 2099-01-01 -> split a=1,b=3'", "a=1,b=3"},
 		{0, "explain web --flag old --unit u --attr @now=2099-01-02", "of 4; a below 1; b below 4"},
 		{0, "flag set web old --no-match --json", `"rollout_variant":"on","version":`},
 		{0, "flag list web", "SEGMENT"},

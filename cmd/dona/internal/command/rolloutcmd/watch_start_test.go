@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-const refusedStart = `state: STATE_HELD automatic: true reason: "waiting: its rollout has not started yet; endpoint a is not healthy yet: connection refused"`
+const refusedStart = `state: STATE_HELD automatic: true cause: CAUSE_QUEUED starting: true
+	reason: "waiting: its rollout has not started yet; endpoint a is not healthy yet: connection refused"`
 
 func setPatience(t *testing.T, patience time.Duration) {
 	usual := startupPatience
@@ -24,10 +25,10 @@ func TestWatchPrintsOneLinePerEvent(t *testing.T) {
 		step    = rolling + `state: STATE_PROGRESSING analysis {name: "built-in rehearsal" verdict: VERDICT_PASS detail: "no difference"} `
 	)
 	_, stdout, _ := watchScript(t, "", "state: STATE_UNKNOWN", refusedStart,
-		pending+`an eligible endpoint of v2; 1 not healthy yet: connection refused"}`,
+		pending+`an eligible endpoint of v2; 1 not healthy yet: connection refused" cause: CAUSE_STARTING}`,
 		pending+`built-in rehearsal (not measured yet)"}`,
 		running+`}`,
-		running+` analysis {name: "built-in rehearsal" running_since_unix: 1}}`,
+		running+` analysis {name: "built-in rehearsal" running_since_unix: 1 cause: CAUSE_RUNNING}}`,
 		step+"step_percent: 10}", step+"step_index: 1 step_percent: 100}",
 		"state: STATE_SERVING outcome: OUTCOME_PROMOTED")
 	const want = `web: waiting for v2 to start
@@ -77,7 +78,7 @@ func TestWatchWaitsForACorrectedFirstVersion(t *testing.T) {
 	usual := restartPatience
 	restartPatience = time.Millisecond
 	t.Cleanup(func() { restartPatience = usual })
-	const crashed = `state: STATE_HELD outcome: OUTCOME_ROLLED_BACK reason: "it crashed at startup: exit status 2"`
+	const crashed = `state: STATE_HELD outcome: OUTCOME_ROLLED_BACK cause: CAUSE_CRASHED_AT_STARTUP reason: "it crashed at startup: exit status 2"`
 	for later, want := range map[string]int{crashed: 1, "state: STATE_SERVING outcome: OUTCOME_PROMOTED": 0} {
 		if exit, stdout, _ := watchScript(t, "", crashed, "", later, later); exit != want {
 			t.Errorf("exit %d, want %d:\n%s", exit, want, stdout)

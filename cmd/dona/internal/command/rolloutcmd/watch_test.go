@@ -54,8 +54,8 @@ func TestWatchVariant(t *testing.T) {
 		lines    int // on stdout
 	}{
 		"healthy, across restarts": {"", []string{"", unknown, rolling(step + ` analysis {name: "gate"}`), "", rolling(step + ` analysis {name: "gate" verdict: VERDICT_PASS}`), promoted}, 0, "step 1/2 at 10 %\n", 3},
-		"slow start": {"", []string{unknown, `state: STATE_HELD automatic: true reason: "waiting: its rollout has not started yet"`,
-			`state: STATE_HELD automatic: true reason: "endpoint a is not healthy yet: status 404"`, rolling(`state: STATE_PENDING reason: "3 not healthy yet: status 404"`), promoted}, 0, "404", 3},
+		"slow start": {"", []string{unknown, `state: STATE_HELD automatic: true cause: CAUSE_QUEUED reason: "waiting: its rollout has not started yet"`,
+			`state: STATE_HELD automatic: true reason: "endpoint a is not healthy yet: status 404"`, rolling(`state: STATE_PENDING cause: CAUSE_STARTING reason: "3 not healthy yet: status 404"`), promoted}, 0, "404", 3},
 		"alternating":    {"", []string{rolling(step), rolling("state: STATE_HOLDING"), rolling(step), rolling("state: STATE_HOLDING"), approval, rolling(step), promoted}, 0, "HOLDING", 6},
 		"long ended":     {"", []string{"state: STATE_RETIRED outcome: OUTCOME_PROMOTED stop: true"}, 0, "since been replaced", 1},
 		"rolled back":    {"--json", []string{"state: STATE_QUARANTINED outcome: OUTCOME_ROLLED_BACK"}, 1, `"code":"ENDED"`, 2},

@@ -7,21 +7,24 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+
+	"github.com/dodona-project/dodona/internal/reason"
+	"github.com/dodona-project/dodona/internal/reason/reasontest"
 )
 
 func TestOnlyLastingRejectionsStopTheApplication(t *testing.T) {
 	for _, c := range []struct {
 		code    codes.Code
+		reason  reason.Reason
 		message string
 		want    bool
 	}{
-		{codes.Unauthenticated, "the client certificate has expired; reconnect with a new one", false},
-		{codes.Unavailable, "the store is unavailable", false},
-		{codes.Unauthenticated, "the client certificate has been revoked", true},
-		{codes.PermissionDenied, "this identity may not call this method", true},
+		{codes.Unauthenticated, reason.StaleCertificate, "the client certificate has expired; reconnect with a new one", false},
+		{codes.Unavailable, reason.StoreUnavailable, "the store is unavailable", false},
+		{codes.Unauthenticated, "", "the client certificate has been revoked", true},
+		{codes.PermissionDenied, "", "this identity may not call this method", true},
 	} {
-		if got := permanent(fmt.Errorf("register: %w", status.Error(c.code, c.message))); got != c.want {
+		if got := permanent(fmt.Errorf("register: %w", reasontest.Error(c.code, c.reason, c.message))); got != c.want {
 			t.Errorf("%s: permanent is %t", c.message, got)
 		}
 	}
