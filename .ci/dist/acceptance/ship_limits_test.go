@@ -30,6 +30,13 @@ func TestShipLimits(t *testing.T) {
 	}
 }
 
+func TestShipLimitsOfAFirstVersion(t *testing.T) {
+	s := newPlainSite(t, "")
+	s.build(t, "v1", "")
+	omits(t, s.exits(t, 1, "touch /srv/gate/closed; dona ship web v1", "status 503", "the application's own response"), "is serving")
+	s.exits(t, 0, "rm /srv/gate/closed; dona ship web v1")
+}
+
 func (s plainSite) secondPath(t *testing.T) {
 	const rows = "dona exec web -- cat storage/db/rows"
 	s.sh(t, "dona exec web -- sh -c 'echo four >storage/db/rows'")

@@ -52,6 +52,10 @@ func TestProgramsOutsideTheWindow(t *testing.T) {
 	// An operator can read and back up, but not change.
 	out, code := dona("flag", "set", "web", "dark", "--type", "bool")
 	requireAll(t, out, "nothing was changed", unsupported, current, "upgrade and restart the hosts")
+	token := strings.TrimSpace(string(c.MustDona("token create ci --role admin")))
+	overHTTPS, _ := c.Exec([]string{"DONA_API_TOKEN=" + token}, program("dona"), "--host", host.HTTP, "--ca-file", c.Bundle,
+		"--timeout", systest.Patience.String(), "flag", "set", "web", "dark", "--type", "bool")
+	requireAll(t, overHTTPS, "nothing was changed", unsupported, current)
 	if services := string(c.MustDona("status --json")); code != systest.ExitFailed || strings.Contains(services, "web") {
 		t.Errorf("the change exits %d, and the status is %s", code, services)
 	}
