@@ -109,9 +109,6 @@ func (s *ControlPlane) WatchConfig(req *donav1.WatchConfigRequest, stream donav1
 		s.Watchers.SetSupportsPreviews(req.Service, client, req.SupportsPreviews)
 		return leave
 	}}
-	if !req.SupportsPreviews {
-		listed.Sender = withoutPreview{stream}
-	}
 	err = shutOut(ctx, s.Feeds.Serve(ctx, listed, sub))
 	closedByClient := admission.EndedByClient(stream.Context())
 	listed.end(closedByClient || refusal.Is(err, refusal.Denied))

@@ -256,7 +256,7 @@ func TestOfflineValidationAgreesWithDiff(t *testing.T) {
 	g.expectWarning(g.accepted(reply, err), "the host must have: segment elsewhere")
 }
 
-// The file is what version 0.2.0 exports for these flags.
+// Users keep their exports, so do not update this one.
 func TestApplyOfAReleasedExportChangesNothing(t *testing.T) {
 	const released = `service: web
 segments:

@@ -15,7 +15,7 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// Releases up to 0.7.0 stored a strategy without compiling it.
+// A stored strategy may be one that does not compile.
 func TestAStoredUnusableStrategyStaysAccepted(t *testing.T) {
 	var upgraded atomic.Bool
 	g := newGitops(t, serving(func(o *api.Options) {

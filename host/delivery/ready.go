@@ -157,7 +157,7 @@ func (c *Controller) leftovers(tx store.ReadTx, release *donav1.Release) (*state
 	instances, err := c.o.Plane.Instances(tx, release.GetService(), release.GetVariant())
 	var record statev1.ReleaseState
 	_, loadErr := store.Load(tx, releaseKey(release.GetService(), release.GetNumber()), &record)
-	// A host up to 0.3.0 recorded only the second in which it created the release.
+	// Without a list of processes, only the second of the release's creation is known.
 	createdMS := cmp.Or(record.Older.GetRegisteredByMs(), release.GetCreatedUnix()*1000+999)
 	if createdMS <= history[i].GetCreatedMs() {
 		return processes.Record(instances, tx.Now()), cmp.Or(err, loadErr)

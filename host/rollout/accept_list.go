@@ -91,9 +91,8 @@ func describeAccepted(tx store.ReadTx, r *statev1.Rollout, st *donav1.RolloutSta
 	if !rollouts.Live(r) {
 		return nil
 	}
-	warnings, err := rollouts.AcceptWarnings(tx, r, rollouts.AcceptList(r))
-	for _, text := range warnings {
+	for _, text := range rollouts.AcceptWarnings(r, rollouts.AcceptList(r)) {
 		addWarnings(st, &donav1.Alert{Kind: donav1.Alert_KIND_ACCEPT_LIST, Text: text})
 	}
-	return err
+	return nil
 }

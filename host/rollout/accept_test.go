@@ -10,7 +10,6 @@ import (
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
 // runAccept executes the commands of a script that concern differences, and reports whether verb is one.
@@ -42,10 +41,6 @@ func (r *releases) runAccept(verb, arg string) bool {
 		r.analyzer.mu.Lock()
 		defer r.analyzer.mu.Unlock()
 		r.analyzer.check[rehearsal.Provider], r.analyzer.own[rehearsal.Provider] = nil, true
-	case "peer": // its version
-		r.update(func(tx store.Tx) error {
-			return cmp.Or(store.Save(tx, "host/peer", &statev1.HostRecord{Id: "peer", Version: arg}), tx.IndexPut("host", "peer", uint64(tx.Now().UnixMilli())))
-		})
 	default:
 		return false
 	}
@@ -74,8 +69,6 @@ func TestAcceptListWarnings(t *testing.T) {
 		"obsolete":         listed + "release v2; warned v2 was already promoted; up v3; wait 3; up v4; wait 3; warned to come: slow:/a; accepted slow:/a",
 		"removed":          listed + "release v2; template accept: [slow:/b]; warned nothing",
 		"after going back": listed + "release v2; ROLLBACK; warned nothing",
-		"an older host":    listed + "peer 0.5.0; warned ignored by a host",
-		"a current host":   listed + "peer 0.6.0; warned nothing",
 	})
 }
 

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
@@ -117,7 +119,7 @@ func (c *Controller) addAfterPromotion(tx store.ReadTx, service string, r *state
 	queries := planOf(r.GetSpec()).Queries
 	for _, result := range results {
 		if i := slices.IndexFunc(queries, func(q Query) bool { return q.Name == result.Name }); i >= 0 {
-			st.Analysis[i] = bounded(storedChecks(result)[0], queries[i])
+			st.Analysis[i] = bounded(proto.CloneOf(result), queries[i])
 		}
 	}
 	return err

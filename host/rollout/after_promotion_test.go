@@ -178,7 +178,6 @@ func TestChecksAfterThePromotion(t *testing.T) {
 		"an operator's weights":    v2Checked + "wait 10; weights v1 v2; wait 2; after CANCELLED: the checks of v2 ended early; orders 0; silent",
 		"the next promotion": v2Checked + `promotes v3; earlier v3 was promoted; wait 65; v1 is RETIRED PROMOTED stop; v2 is STANDBY PROMOTED;
 			orders 0; wait 62; v2 is SERVING PROMOTED`,
-		"a host of 0.7.0":         "checked " + tenMinutes + "; peer 0.7.0; warned hosts up to 0.7.0 ignore after_promotion",
 		"a query of stable":       "checked query: 'orders {{stable}}' " + tenMinutes + "; warned has no traffic after the promotion",
 		"a rolling update's file": "update v1; rejects-checked after_promotion cannot be used with a rolling update",
 		"a later rolling update":  "checked " + tenMinutes + "; update v1; up v1; update v1 v2; up v2; wait 3; v2 is HELD: after_promotion cannot be used with a rolling update",

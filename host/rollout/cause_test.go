@@ -7,12 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
+	"github.com/dodona-project/dodona/internal/sentencetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -51,8 +49,7 @@ func (r *rig) abortWith(reason string, withdrawal bool) {
 	}
 }
 
-// releasedCauses have sentences that 0.8.0 writes too.
-var releasedCauses = []causeCase{
+var causeCases = []causeCase{
 	{"no result", checkReturns("", rollout.Missing, 14), "OTHER OTHER OTHER"},
 	{"no result before traffic", checkReturns("when:WHEN_BEFORE_TRAFFIC", rollout.Missing, 3), "OTHER OTHER OTHER"},
 	{"pass", checkReturns("", rollout.Pass, 4), "OTHER OTHER OTHER"},
@@ -161,74 +158,36 @@ func expectCauses(t *testing.T, c causeCase) {
 			r.t.Errorf("causes %q, want %q: %v", causesOf(v), c.want, v)
 		}
 	})
-	for seed := range oldtexttest.Seeds {
+	for seed := range sentencetest.Seeds {
 		withRig(t, fmt.Sprint(c.name, "/", seed), func(r *rig) {
-			c.run(r, oldtexttest.Text(seed))
+			c.run(r, sentencetest.Text(seed))
 			v := r.canaryStatus()
 			if got := decisionsOf(v); got != want {
-				r.t.Errorf("with %q:\n%swant\n%s", oldtexttest.Text(seed), got, want)
-			}
-			if received := oldtexttest.Received(v); !proto.Equal(received, v) {
-				r.t.Errorf("received %v\nsent     %v", received, v)
+				r.t.Errorf("with %q:\n%swant\n%s", sentencetest.Text(seed), got, want)
 			}
 		})
 	}
 }
 
 func TestUsersTextDecidesNothing(t *testing.T) {
-	for _, c := range releasedCauses {
+	for _, c := range causeCases {
 		expectCauses(t, c)
 	}
 }
 
-// TestCausesKeepTheirSentences also protects the clients of 0.8.0, which search those sentences.
-func TestCausesKeepTheirSentences(t *testing.T) {
-	for _, c := range releasedCauses {
-		withRig(t, c.name, func(r *rig) {
-			c.run(r, plainText)
-			v := r.canaryStatus()
-			derived := oldtexttest.Received(oldtexttest.Untyped(v))
-			if st := derived.Rollout; st != nil && st.Cause == donav1.RolloutStatus_CAUSE_UNSPECIFIED {
-				st.Cause = donav1.RolloutStatus_CAUSE_OTHER // readers treat them alike
+func TestWithdrawalInAnOldRecord(t *testing.T) {
+	withRig(t, "abort", func(r *rig) {
+		expect := func(want string) {
+			r.t.Helper()
+			if got := causesOf(r.canaryStatus()); got != want {
+				r.t.Errorf("causes %q, want %q", got, want)
 			}
-			if !proto.Equal(derived, v) {
-				r.t.Errorf("derived %v\nfrom    %v", derived, v)
-			}
-		})
-	}
-}
-
-func TestCausesInRecordsOfOlderHosts(t *testing.T) {
-	wantCauses := func(r *rig, want string) {
-		r.t.Helper()
-		if got := causesOf(r.canaryStatus()); got != want {
-			r.t.Errorf("causes %q, want %q", got, want)
 		}
-	}
-	for _, c := range releasedCauses {
-		withRig(t, c.name, func(r *rig) {
-			c.run(r, plainText)
-			r.editRecord(func(record *statev1.Rollout) {
-				untyped := oldtexttest.Untyped(record)
-				proto.Reset(record)
-				proto.Merge(record, untyped)
-			})
-			wantCauses(r, c.want)
-		})
-	}
-	withRig(t, "it replaces the reason and preserves the cause", func(r *rig) {
-		r.begin("")
-		r.abortWith("no longer wanted", true)
-		wantCauses(r, "WITHDRAWN WITHDRAWN OTHER")
-		r.editRecord(func(record *statev1.Rollout) {
-			record.Reason, record.ByOperator = "progress deadline of 1m0s exceeded: q (no data)", false
-		})
-		wantCauses(r, "OTHER DEADLINE OTHER")
-	})
-	withRig(t, "an older dona ship sends only its reason", func(r *rig) {
 		r.begin("")
 		r.abortWith("a later dona ship requested v3", false)
-		wantCauses(r, "WITHDRAWN WITHDRAWN OTHER")
+		expect("OTHER OPERATOR OTHER")
+		r.editRecord(func(record *statev1.Rollout) { record.Cause = nil }) // as 0.8.0 stored it
+		expect("WITHDRAWN WITHDRAWN OTHER")
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/oldtext"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -44,8 +43,7 @@ func (c *Controller) Control(ctx context.Context, actor string, req *donav1.Cont
 		case isOp && op == RollBack:
 			after, event, err = c.rollBack(tx, actor, req)
 		case isOp:
-			withdrawal := req.GetWithdrawal() || oldtext.IsWithdrawal(req.GetReason())
-			after, event, err = c.carryOut(tx, actor, service, command{op, req.GetReason(), withdrawal})
+			after, event, err = c.carryOut(tx, actor, service, command{op, req.GetReason(), req.GetWithdrawal()})
 		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ROLLBACK_TO:
 			after, event, err = c.rollBackTo(tx, actor, req)
 		case req.GetAction() == donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE:

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -47,8 +46,7 @@ func differenceOf(r *statev1.Rollout) string {
 	if !breached && !phaseOf(r.GetState()).Live() {
 		return ""
 	}
-	// Hosts up to 0.4.0 recorded it only in the plugin's state.
-	return cmp.Or(r.GetDifference(), comparison.ParseAssessment(r.GetAnalysisState()[i]).Difference)
+	return r.GetDifference()
 }
 
 // recordDifferences notes everything that the checks of a rollback have found, which can be more

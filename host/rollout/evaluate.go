@@ -241,8 +241,8 @@ func (c *Controller) addTargets(tx store.ReadTx, req *pluginv1.EvaluateRequest, 
 	return cmp.Or(errs[:]...)
 }
 
-// expandQuery replaces the placeholders in the query text. Only a rollout that an older
-// host started can have unknown ones, and its plugin still gets those as they are.
+// expandQuery replaces the placeholders in the query text. A stored query may have unknown ones,
+// which its plugin gets as they are.
 func (c *Controller) expandQuery(req *pluginv1.EvaluateRequest) {
 	req.Query.Query, _ = backend.Expand(req.Query.Query, backend.Placeholders(req, c.o.WallClock()), nil)
 }

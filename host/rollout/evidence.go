@@ -102,9 +102,8 @@ func (r Result) comparison(q Query, now time.Time) verdict.Comparison {
 	if json.Unmarshal(r.summary, &c.Summary) == nil {
 		result, _ := q.compare(r.Took)
 		c.Usable = result != Missing || c.Explains()
-	} else { // the plugin failed, or a host up to 0.4.0 called it and left the summary to the plugin
+	} else { // the plugin failed, so its earlier state is all there is to show
 		c.Assessment = comparison.ParseAssessment(r.Took.State)
-		c.Usable = len(r.Took.Evidence) > 0 && c.Coverage != ""
 	}
 	c.Usable = c.Usable && !q.stale(r, now)
 	return c

@@ -234,7 +234,7 @@ func TestPreflightStartsNoTest(t *testing.T) {
 func TestPlaceholdersReachTheProviderExpanded(t *testing.T) {
 	withRig(t, "", func(r *rig) {
 		r.begin(`analysis{` + promQuery + `}`)
-		// Start rejects the unknown name, but an older host has stored it.
+		// Start rejects the unknown name, but a stored record may have it.
 		r.editRecord(func(record *statev1.Rollout) {
 			record.Spec.Analysis[0].Query = "{{service}} {{canary}} {{stable}} {{elapsed}} {{step_seconds}} {{canary_address}} {{own}}"
 		})

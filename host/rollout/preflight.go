@@ -6,14 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
-	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/limits"
@@ -79,15 +76,10 @@ func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []
 		}
 	}
 	err = cmp.Or(err, rollouts.LoadOptional(tx, rollouts.Key(service), &r))
-	warnings, acceptErr := rollouts.AcceptWarnings(tx, &r, template.GetAccept())
-	err = cmp.Or(err, acceptErr)
-	watch, watchErr := c.variants.PromotionWatch(tx, service)
+	warnings = rollouts.AcceptWarnings(&r, template.GetAccept())
 	if !phaseOf(r.State).Live() {
 		r.Reset()
 	}
-	ignored, hostsErr := ignoredAfterPromotion(tx, template, r.Spec, watch.GetSpec())
-	warnings = append(warnings, ignored...)
-	err = cmp.Or(err, watchErr, hostsErr)
 	for _, q := range slices.Concat(template.GetAnalysis(), r.Spec.GetAnalysis()) {
 		warnings = append(warnings, querylint.DelayWarning(q), querylint.AfterPromotionWarning(q))
 	}
@@ -103,23 +95,6 @@ func (c *Controller) CheckWarnings(tx store.ReadTx, service string) (warnings []
 	}
 	slices.Sort(warnings)
 	return withoutEmpty(slices.Compact(warnings)), err
-}
-
-// ignoredAfterPromotion warns about the hosts of a cluster that do not know a check's setting.
-func ignoredAfterPromotion(tx store.ReadTx, specs ...*donav1.StartRolloutRequest) (warnings []string, _ error) {
-	if !slices.ContainsFunc(specs, afterpromotion.Selected) {
-		return nil, nil
-	}
-	old, err := cluster.WithoutAfterPromotion(tx)
-	for _, spec := range specs {
-		for _, q := range spec.GetAnalysis() {
-			if len(old) > 0 && q.AfterPromotionSeconds > 0 {
-				const format = "check %s may stop at the promotion, because hosts up to 0.7.0 ignore after_promotion; upgrade %s"
-				warnings = append(warnings, fmt.Sprintf(format, q.Name, strings.Join(old, ", ")))
-			}
-		}
-	}
-	return warnings, err
 }
 
 func withoutEmpty(lines []string) []string {

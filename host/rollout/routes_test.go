@@ -81,7 +81,7 @@ func TestRoutes(t *testing.T) {
 		{"sometimes fails on both", payRoute, flow{"pay", 4, 0.4, 0.4}, 0, promoted, ""},
 		{"fails on both from the 50% step", payRoute + " step_seconds:60", flow{"pay", 2, 1, 1}, 120, promoted, ""},
 		{"fails on both from the 100% step", payRoute, flow{"pay", 2, 1, 1}, 34, promoted, ""},
-		{"not reported", payRoute, flow{"", 2, 0, 0}, 0, holding, "pay: 0 of 20 required requests; xDS clients, and SDKs"},
+		{"not reported", payRoute, flow{"", 2, 0, 0}, 0, holding, "pay: 0 of 20 required requests; xDS clients report no routes"},
 		{"not declared", "", flow{"pay", 2, 1, 0}, 0, promoted, ""},
 		{"method fails", "", flow{method, 2, 1, 0}, 0, rolledBack, method + ": "},
 		{"method fails only at 100%", "", flow{method, 2, 1, 0}, 31, rolledBack, method + ": "},

@@ -78,7 +78,7 @@ func (c *Controller) sample(ctx context.Context, service string) error {
 		if err != nil || current.Id != r.Id || stored.NextSecond >= series.NextSecond {
 			return err
 		}
-		if current.EndedMs == 0 { // an older host can end the rollout without updating the index
+		if current.EndedMs == 0 {
 			if err := tx.IndexPut(recentIndex, service, uint64(units.ToMS(tx.Now()))); err != nil {
 				return err
 			}

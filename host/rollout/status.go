@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/internal/domain/summary"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
@@ -144,7 +146,7 @@ func (c *Controller) statusWithoutSummary(tx store.ReadTx, service string, r *st
 			st.Analysis = append(st.Analysis, check.proto())
 		}
 	case len(r.GetBuiltinChecks()) > 0:
-		st.Analysis = append(st.Analysis, storedChecks(r.GetBuiltinChecks()...)...)
+		st.Analysis = append(st.Analysis, cloneChecks(r.GetBuiltinChecks())...)
 	case s.Phase == Promoted && !s.Unverified && s.StepStarted.IsZero(): // a switch has no checks
 	default:
 		st.Analysis = append(st.Analysis, Check{}.from(in.IdleCheck()).proto())
@@ -181,7 +183,7 @@ func shown(r *statev1.Rollout, s State, e Evidence, i int, q Query, now time.Tim
 		}
 		return bounded(c.proto(), q)
 	}
-	result := storedChecks(r.GetAnalysis()[i])[0]
+	result := proto.CloneOf(r.GetAnalysis()[i])
 	began := units.FromMS(r.GetAnalysisBeganMs()[i])
 	if age := now.Sub(began); s.inStep() && s.deferred == 0 && !q.once() && !began.IsZero() && age > q.fresh() && result.GetVerdict() != donav1.Verdict_VERDICT_MISSING {
 		result.Verdict, result.Cause = donav1.Verdict_VERDICT_MISSING, donav1.AnalysisResult_CAUSE_EXPIRED

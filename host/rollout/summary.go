@@ -66,7 +66,7 @@ func (c *Controller) summaryOfTransition(tx store.ReadTx, d Decision, r *statev1
 	s := d.Next
 	st := &donav1.RolloutStatus{
 		Service: r.Spec.GetService(), CanaryVariant: s.Plan.Canary, StableVariant: s.Plan.Stable, Steps: s.Plan.Steps,
-		Reason: r.Reason, Analysis: storedChecks(slices.Concat(r.Analysis, r.BuiltinChecks)...), CanaryRequests: r.CanaryRequests, CanaryErrors: r.CanaryErrors,
+		Reason: r.Reason, Analysis: cloneChecks(slices.Concat(r.Analysis, r.BuiltinChecks)), CanaryRequests: r.CanaryRequests, CanaryErrors: r.CanaryErrors,
 		Difference: cmp.Or(differencesOf(r)...), Differences: classify.Uncovered(r.Accepted, r.AllDifferences),
 	}
 	s.cause.publish(st)

@@ -12,8 +12,8 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// routedWeights returns the weights for a snapshot, which a bake or a test may change, and the
-// history that has those.
+// routedWeights returns the weights for a snapshot, which a bake may change, and the history that
+// has the bake.
 func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights, *statev1.VariantHistory, error) {
 	weights, _, err := p.Weights(tx, service)
 	if err != nil || len(weights.Weights) == 0 {
@@ -26,17 +26,8 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 	if history.Bake != nil || history.BakeRollback != nil || bakes.Seconds(&template, &history) > 0 {
 		bakes.Route(service, weights, history.Bake)
 	}
-	for _, w := range weights.Weights {
-		w.TrialBasisPoints = 0
-		if w.Standby && w.Variant == history.Suspicions.GetTrialVariant() {
-			w.TrialBasisPoints = trialShare
-		}
-	}
 	return weights, &history, cmp.Or(templateErr, err)
 }
-
-// trialShare is how many reads callers up to 0.6.0 send to the old version during a test, in basis points.
-const trialShare = 1000
 
 // noteBakeChange starts or stops the sampling that a bake requires, for the next template, which may be nil.
 func (p *Plane) noteBakeChange(tx store.Tx, service string, next *donav1.StartRolloutRequest) error {

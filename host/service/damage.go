@@ -20,7 +20,7 @@ import (
 // the message is about are as damaged as those that do not.
 func parse(key string, value []byte, m proto.Message) error {
 	err := errUnparsed // the parser's own words help nobody
-	if proto.Unmarshal(value, m) == nil {
+	if store.Parse(key, store.Record{Value: value}, m) == nil {
 		err = whole(m)
 	}
 	if err != nil {

@@ -38,7 +38,7 @@ func Delta(base, next *Snapshot) *donav1.ConfigSnapshot {
 	if !slices.Equal(from.CookieKey, to.CookieKey) {
 		d.CookieKey = to.CookieKey
 	}
-	// It has no section number, because released clients reject unknown ones.
+	// It has no section number, because clients reject unknown ones.
 	if d.LastResort = to.LastResort; to.LastResort != nil && proto.Equal(from.LastResort, to.LastResort) {
 		d.LastResort = &donav1.LastResort{Unchanged: true}
 	}

@@ -113,11 +113,6 @@ func (p *Plane) FlagDetails(tx store.ReadTx, flags []*statev1.FlagState, wall ti
 		if _, err := loadDerived(tx, keys[i], &w); err != nil {
 			return nil, err
 		}
-		for _, t := range w.Tallies { // an earlier release writes only these
-			for _, second := range t.Seconds {
-				w.UsedMs = max(w.UsedMs, 1000*second)
-			}
-		}
 		details[i] = &donav1.FlagDetail{
 			Flag: f.Rule.Flag, Version: f.Rule.Version, Info: f.Info, ChangedUnixMs: f.ChangedMs,
 			LastUsedUnixMs: w.UsedMs, TypeErrors: recentTypeErrors(&w, wall), LastTypeErrorUnixMs: w.TypeErrorMs,

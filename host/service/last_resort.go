@@ -160,7 +160,7 @@ func (s *Snapshot) lastResortEndpoints(silent []*statev1.SilentEndpoint) (all []
 		}
 	}
 	for _, e := range silent {
-		// An older host registers an ID or address again without dropping the entry.
+		// A registration of the same ID or address takes precedence over the entry.
 		if _, registered := findEndpoint(s.stored, e.Endpoint.GetId()); !registered && unclaimed[e.Endpoint.GetAddress()] {
 			add(e.Endpoint, donav1.LastResortEndpoint_CAUSE_SILENT, e.SinceMs)
 		}

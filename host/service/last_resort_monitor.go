@@ -39,7 +39,6 @@ type LastResortMonitor struct {
 	services map[string]*monitored // only those with something to watch
 	since    time.Time             // store clock; start of the current run of successful passes
 	last     time.Time
-	renewed  bool
 	alarms   atomic.Pointer[[]alarm.Alarm]
 }
 
@@ -214,15 +213,10 @@ func (m *LastResortMonitor) review(ctx context.Context) {
 		case len(s.state.Silent) == 0:
 			delete(m.services, name)
 		}
-		if !m.renewed && s.degraded() != "" {
-			// Clients may hold this version as an older host built it, with another checksum.
-			_ = m.plane.Renew(ctx, name) // any later change has the same effect
-		}
 		if len(s.state.Silent) > 0 {
 			_ = m.prune(ctx, name, s) // the next pass retries
 		}
 	}
-	m.renewed = true
 	m.alarms.Store(&alarms)
 }
 

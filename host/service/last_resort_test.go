@@ -83,7 +83,7 @@ func picked(t *testing.T, config *donav1.ConfigSnapshot) string {
 }
 
 func TestLastResort(t *testing.T) {
-	for _, c := range []struct{ steps, current, released string }{
+	for _, c := range []struct{ steps, current, ignoring string }{
 		{"up a, up b, up c, weights standby, leave a", "b", "b"},
 		{"up a, up c, weights a, leave a", "c", "c"},
 		{"up a, up c, weights a, fail a", "c", "c"},
@@ -149,13 +149,13 @@ func TestLastResort(t *testing.T) {
 			if got, explained := picked(t, client.Config()), picked(t, w.build(nil).Config); got != c.current || explained != got {
 				t.Errorf("a current client picks %q and explain %q, want %q", got, explained, c.current)
 			}
-			released := proto.CloneOf(client.Config())
-			released.LastResort = nil
-			if _, err := mirror.Full(released); err != nil {
+			stripped := proto.CloneOf(client.Config())
+			stripped.LastResort = nil
+			if _, err := mirror.Full(stripped); err != nil {
 				t.Error(err)
 			}
-			if got := picked(t, released); got != c.released {
-				t.Errorf("a client that ignores the last resort picks %q, want %q", got, c.released)
+			if got := picked(t, stripped); got != c.ignoring {
+				t.Errorf("a client that ignores the last resort picks %q, want %q", got, c.ignoring)
 			}
 		})
 	}

@@ -27,8 +27,8 @@ func loadRegions(tx store.ReadTx) (*regions.Table, error) {
 	return table, corruption.Ignore(err)
 }
 
-// registeredAfter returns the version above which snapshots have an endpoint's registration. For
-// the record of an older host, it is estimated from the versions of the record and the snapshot.
+// registeredAfter returns the version above which snapshots have an endpoint's registration. If
+// the record lacks it, it is estimated from the versions of the record and the snapshot.
 func registeredAfter(e *statev1.EndpointState, record, current uint64) uint64 {
 	if e.AfterVersion != nil {
 		return *e.AfterVersion
@@ -130,18 +130,11 @@ func (p *Plane) PlaceEndpoints(ctx context.Context) error {
 func (p *Plane) placeService(ctx context.Context, service string) error {
 	const endpointsPerTx = 64
 	var outdated []string
-	var renew bool
 	if err := p.store.View(ctx, func(tx store.ReadTx) error {
 		table, err := regions.Load(tx)
 		if err != nil {
 			return err
 		}
-		head, err := tx.Get(headKey(service))
-		if err != nil {
-			return err
-		}
-		// An older host takes the version from the head alone, and clients reject a lower one.
-		renew = !table.Defined() && head.Version < table.Version()
 		endpoints, err := p.endpointStates(tx, service)
 		outdated = nil
 		for _, e := range endpoints {
@@ -157,9 +150,6 @@ func (p *Plane) placeService(ctx context.Context, service string) error {
 		if err := p.store.Update(ctx, store.Soft, func(tx store.Tx) error { return p.placeAgain(tx, service, ids) }); err != nil {
 			return err
 		}
-	}
-	if renew {
-		return p.Renew(ctx, service)
 	}
 	return nil
 }

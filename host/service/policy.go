@@ -146,7 +146,7 @@ func (p *Plane) checkPlugins(ctx context.Context, req *donav1.SetServicePolicyRe
 	}
 	if ofStrategy && (next.Strategy != "" || next.StrategyConfig != nil) {
 		err := strategy(ctx, cmp.Or(next.Strategy, DefaultStrategy), next.StrategyConfig)
-		// Earlier releases stored unusable settings, and a script may repeat them.
+		// The stored settings may be unusable, and a script may repeat them.
 		unchanged := old.Strategy == next.Strategy && proto.Equal(old.StrategyConfig, next.StrategyConfig)
 		if !unchanged || !errors.Is(err, planner.ErrUnusable) {
 			refused = append(refused, err)

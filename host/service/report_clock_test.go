@@ -18,7 +18,7 @@ type skewedCaller struct {
 	counter  counted
 	now      time.Time
 	skew     time.Duration
-	stated   bool // it sends its time, unlike the SDKs up to 0.4.0
+	stated   bool // it sends its time, which is optional
 	sequence uint64
 }
 

@@ -190,7 +190,7 @@ func TestJournalMatchesFullRead(t *testing.T) {
 	}
 }
 
-// ignoringKey writes like a released host, which does not know the journal.
+// ignoringKey writes without updating the journal.
 type ignoringKey struct {
 	store.Tx
 	key string

@@ -38,7 +38,7 @@ func retireEndpoint(tx store.Tx, lease *statev1.Lease, old *statev1.EndpointStat
 	if owned, err := ownsAddress(tx, service, e); err != nil || !owned {
 		return err
 	}
-	// An endpoint that an older host registered has no owner record yet.
+	// The owner record is best-effort, so it may be missing.
 	if err := store.Save(tx, addressKey(e.Address), &statev1.AddressOwner{Service: service, EndpointId: e.Id}); err != nil {
 		return err
 	}

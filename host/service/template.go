@@ -5,7 +5,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
-	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
@@ -84,16 +83,9 @@ func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string) error {
 }
 
 func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, evidenceWaitSeconds uint32) error {
-	template, err := initialTemplate(tx)
-	if err != nil {
-		return err
-	}
-	template.Service = service
-	policy := &donav1.ServicePolicy{HoldNewVariants: true}
-	if comparison.Selected(template) { // otherwise an older host would reject the service's export
-		policy.UpstreamTimeoutMs = uint32(upstreamtimeout.Initial.Milliseconds())
-		template.EvidenceWaitSeconds = evidenceWaitSeconds
-	}
+	template := initialTemplate()
+	template.Service, template.EvidenceWaitSeconds = service, evidenceWaitSeconds
+	policy := &donav1.ServicePolicy{HoldNewVariants: true, UpstreamTimeoutMs: uint32(upstreamtimeout.Initial.Milliseconds())}
 	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
 		return err
 	}
@@ -108,16 +100,11 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, eviden
 	}})
 }
 
-// initialTemplate returns rollout: {auto: true, gate: compare}. It uses the sequential gate
-// while the cluster has a host that would not record the calls for a comparison.
-func initialTemplate(tx store.ReadTx) (*donav1.StartRolloutRequest, error) {
-	// Untagged builds of the first releases report a version that starts with 0.0.
-	if old, err := cluster.RunsRelease(tx, "0.0", "0.1", "0.2", "0.3"); err != nil || old {
-		return limits.AutomaticTemplate(), err
-	}
+// initialTemplate returns rollout: {auto: true, gate: compare}.
+func initialTemplate() *donav1.StartRolloutRequest {
 	template := limits.DefaultTemplate()
 	template.Auto = true
 	limits.SelectGate(template, comparison.Gate)
 	comparison.DefaultLimits(template, false, false)
-	return template, nil
+	return template
 }

@@ -82,7 +82,7 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
 	sameVariants := slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
-	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch()) && a.Suspicions.GetTrialVariant() == b.Suspicions.GetTrialVariant()
+	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch())
 	sameSettings := bakes.SameRouting(a.Bake, b.Bake) && a.RegisteredInspect == b.RegisteredInspect
 	return sameVariants && sameTests && sameSettings
 }

@@ -95,24 +95,14 @@ func TestOldQuarantines(t *testing.T) {
 	expect(65, 40, true)
 }
 
-func TestNewServicesCompareOnceAllHostsCan(t *testing.T) {
-	for version, want := range map[string]bool{"v0.3.0": false, "v0.3.0-dev": false, "0.1.0": false, "v0.4.0-dev": true, "v0.30.0": true} {
-		w := newWorld(t)
-		w.update(func(tx store.Tx) error {
-			if err := store.Save(tx, "host/peer", &statev1.HostRecord{Id: "peer", Version: version}); err != nil {
-				return err
-			}
-			if err := tx.IndexPut("host", "peer", uint64(tx.Now().UnixMilli())); err != nil {
-				return err
-			}
-			return w.plane.DefaultToAutomatic(tx, "web", "kube")
-		})
-		w.view(func(tx store.ReadTx) error {
-			template, err := w.plane.RolloutTemplate(tx, "web")
-			if comparison.Selected(template) != want || len(template.GetAnalysis()) != 1 {
-				t.Errorf("beside a host with %s, the template is %v", version, template)
-			}
-			return err
-		})
-	}
+func TestNewServicesCompare(t *testing.T) {
+	w := newWorld(t)
+	w.update(func(tx store.Tx) error { return w.plane.DefaultToAutomatic(tx, "web", "kube") })
+	w.view(func(tx store.ReadTx) error {
+		template, err := w.plane.RolloutTemplate(tx, "web")
+		if !comparison.Selected(template) || len(template.GetAnalysis()) != 1 {
+			t.Errorf("the template is %v", template)
+		}
+		return err
+	})
 }

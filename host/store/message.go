@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/dodona-project/dodona/host/internal/state/oldrecords"
 )
 
 // ErrDamaged is what the error of a [Load] wraps whose record does not parse. It
@@ -29,12 +31,13 @@ func Load(tx ReadTx, key string, msg proto.Message) (version uint64, err error) 
 	return rec.Version, nil
 }
 
-// Parse reads a record that was read at key into msg. One that does not parse is an
-// [ErrDamaged].
+// Parse decodes the record at key into msg, and converts it if an earlier release has stored it.
+// A record that does not parse is an [ErrDamaged].
 func Parse(key string, rec Record, msg proto.Message) error {
 	if err := proto.Unmarshal(rec.Value, msg); err != nil {
 		return damaged{fmt.Errorf("store: cannot parse record %s as %s: %w", key, msg.ProtoReflect().Descriptor().FullName(), err)}
 	}
+	oldrecords.Convert(msg)
 	return nil
 }
 

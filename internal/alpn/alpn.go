@@ -1,5 +1,5 @@
 // Package alpn has the hints that a client gives a host in its TLS ClientHello, as additional
-// protocol names. A host never negotiates them, and an older one ignores them.
+// protocol names. A host never negotiates them.
 package alpn
 
 // Rollout marks the connection of a client that calls a service whose canary is under analysis.

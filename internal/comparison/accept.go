@@ -122,7 +122,7 @@ func Entries(differences []string) []string {
 	return slices.DeleteFunc(slices.Clone(differences), func(name string) bool { return CheckEntry(name) != nil })
 }
 
-// Reported returns the differences in a status, which may be nil. Hosts up to 0.5.0 name only one.
+// Reported returns the differences in a status, which may be nil. Only a rollback fills the list.
 func Reported(st *donav1.RolloutStatus) []string {
 	if len(st.GetDifferences()) == 0 && st.GetDifference() != "" {
 		return []string{st.GetDifference()}

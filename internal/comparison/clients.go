@@ -55,7 +55,7 @@ func trackClient(t *statev1.TrafficState, maxRows int, period int, call Call) {
 		counters[1+column]++
 	} else if call.Symptom == classify.GraphQLError {
 		errors := addRow(&t.GraphqlErrors, graphQLRowLen, key[:])
-		errors[0] = min(errors[0], counters[0]-1) + 1 // an older host halves only the other counters
+		errors[0] = min(errors[0], counters[0]-1) + 1 // never more than the requests
 	}
 	if len(t.Clients) > maxRows*rowLen {
 		highest := t.Clients[len(t.Clients)-rowLen:][:hashLen]

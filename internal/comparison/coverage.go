@@ -35,7 +35,7 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 		unmeasured = append(unmeasured, "latency")
 	}
 	if n := c.GetUnidentified().GetCanary().GetRequests(); n > 0 {
-		unmeasured = append(unmeasured, fmt.Sprintf("clients, routes and empty responses of %d requests from older callers or xDS clients (which also report no status)", n))
+		unmeasured = append(unmeasured, fmt.Sprintf("clients, routes and empty responses of %d requests from callers that report no details, or xDS clients (which also report no status)", n))
 	}
 	if len(unmeasured) > 0 {
 		text += "; not measured: " + strings.Join(unmeasured, ", ")

@@ -70,7 +70,7 @@ func TestSlowHasOneDefinition(t *testing.T) {
 	}
 }
 
-// Hosts of 0.4.0 read and update the same table.
+// The table is stored, so its layout must not change.
 func TestClientTableKeepsItsLayout(t *testing.T) {
 	r := NewRecorder(nil)
 	for n, s := range []classify.Symptom{classify.Failure, classify.NotFound, classify.ClientError, classify.Denied, classify.RedirectLoop, classify.Redirect, classify.Empty, classify.Slow, classify.GraphQLError} {
@@ -88,7 +88,7 @@ func TestVisitorsThatAnOlderHostMissedAreNotReported(t *testing.T) {
 	r.Add([]Call{call(1, "", classify.Failure), call(2, "", classify.None)}, start)
 	visitors, requests := bytes.Clone(r.All.Visitors), r.All.VisitorRequests
 	r.Add([]Call{call(3, "", classify.Failure)}, start)
-	r.All.Visitors, r.All.VisitorRequests = visitors, requests // an older host preserves them
+	r.All.Visitors, r.All.VisitorRequests = visitors, requests // as if the calls were counted without the table
 	for _, want := range []uint64{2, 3} {
 		if affected, of := Visitors(r.Summary(start).All, true, "failure"); affected != want || of != want {
 			t.Errorf("got %d of %d visitors, want %d", affected, of, want)

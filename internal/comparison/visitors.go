@@ -23,7 +23,7 @@ const (
 )
 
 // trackVisitor must be called before the call is added to t's counts. The table is exact or
-// absent: it is discarded when it overflows, or when an older host has counted calls without it.
+// absent: it is discarded when it overflows, or when calls were counted without it.
 func trackVisitor(t *statev1.TrafficState, maxRows int, call Call) {
 	if !hasAllVisitors(t) || call.Unidentified || len(t.Visitors) >= max(maxRows, minVisitorRows)*visitorRowLen {
 		t.Visitors = nil
@@ -31,7 +31,7 @@ func trackVisitor(t *statev1.TrafficState, maxRows int, call Call) {
 	}
 	t.VisitorRequests++
 	var key [keyLen]byte
-	// Older callers report only the client. A request without a unit counts as a visitor.
+	// A caller may report only the client. A request without a unit counts as a visitor.
 	binary.BigEndian.PutUint32(key[:], cmp.Or(call.Sample.GetVisitor(), call.Client, uint32(t.VisitorRequests)))
 	if call.Canary {
 		key[hashLen] = 1
@@ -58,8 +58,8 @@ func countVisitors(t *donav1.ComparedTraffic, table []byte) {
 }
 
 // Visitors returns how many visitors of a variant had a symptom, and how many it had in all. The
-// latter is 0 if only requests should be shown. A service with too many visitors to count, or
-// one that an older host recorded, has the sample of clients instead.
+// latter is 0 if only requests should be shown. A service without a table of its visitors has
+// the sample of clients instead.
 func Visitors(t *donav1.ComparedTraffic, canary bool, symptom string) (affected, of uint64) {
 	cohort := side(t, canary)
 	count := findNamed(cohort, symptom)

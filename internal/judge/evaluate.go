@@ -99,8 +99,8 @@ func (x examination) of(h history, highest Level) Finding {
 	f.byPage, f.overall, f.WorkedBefore = current.failuresByPage(), all.counts(), x.workedOnOld
 	f.Began, f.Recovered = time.Unix(int64(all.entries[0].second), 0), all.endsWithSuccess()
 	f.anyReturning = current.anyFailure(returning)
-	f.OlderCallers = current.anyFailure(olderCaller)
-	f.OnlyOlderCallers = !slices.ContainsFunc(current.entries, func(e entry) bool { return e.failedWith(s) && !e.is(olderCaller) })
+	f.SomeCallerCannotTest = current.anyFailure(cannotTest)
+	f.NoCallerTests = !slices.ContainsFunc(current.entries, func(e entry) bool { return e.failedWith(s) && !e.is(cannotTest) })
 	f.overdue, f.usedOnOldUntil = all.overdue(), all.usedOnOldUntil()
 
 	witnesses := h.witnesses(current.worstClient(), x.since).controlled()
@@ -131,7 +131,7 @@ func (x examination) of(h history, highest Level) Finding {
 	f.testFrom = time.Unix(oldFailed, 0).Add(testPeriod)
 	repeatable := f.HasReads() && !classify.IsStatic(f.Name)
 	mayRepeat := repeatable && current.awaitsRepetitions()
-	if f.retriesFail || mayRepeat || f.OnlyOlderCallers {
+	if f.retriesFail || mayRepeat {
 		f.TestUntil = f.Latest.Truncate(testPeriod).Add(2 * testPeriod)
 	}
 	immediate := f.NeverWorked && (s != classify.Failure || isApplicationError(f.Code))

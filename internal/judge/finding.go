@@ -42,11 +42,12 @@ type Finding struct {
 	NeverWorked  bool // on the new version
 	WorkedBefore bool // on the old one
 	Recovered    bool // it has worked on the new version since the latest failure
-	OlderCallers bool // callers up to 0.6.0 have reported some of the failures
-	// OnlyOlderCallers means that they have reported all.
-	OnlyOlderCallers bool
-	Redundant        bool // another finding describes the same failures
-	TestUntil        time.Time
+	// SomeCallerCannotTest means that a caller that runs no tests, such as a gRPC client, has reported a
+	// failure. NoCallerTests means that such callers have reported all of them.
+	SomeCallerCannotTest, NoCallerTests bool
+
+	Redundant bool // another finding describes the same failures
+	TestUntil time.Time
 
 	at        scope
 	operation string

@@ -51,11 +51,11 @@ const (
 	newcomer     // the client is known to be new
 	withoutUnit  // each request of such a caller is a client of its own
 	inconclusive // a healthy version can fail like this where the old one works
-	olderCaller  // the caller runs no tests
+	cannotTest   // the caller runs no tests
 
 	// copied marks the copy of a read on the old version. The byte has no free bit, and a caller that
 	// runs no tests reports no copies.
-	copied = onOld | fromTest | olderCaller
+	copied = onOld | fromTest | cannotTest
 )
 
 func (e entry) is(flag uint8) bool { return e.flags&flag != 0 }

@@ -56,7 +56,7 @@ func (o Outcome) meaningless(usual row) bool {
 		return usual.median() == 0 || o.Latency < hangFactor*usual.median()
 	}
 	rateLimited := o.Code == "429" && o.Symptom != classify.Failure
-	unknownTarget := o.Symptom == classify.Redirect && o.Sample.GetRedirect() == 0 // from a caller up to 0.5.0
+	unknownTarget := o.Symptom == classify.Redirect && o.Sample.GetRedirect() == 0 // reporting it is optional
 	noPage := o.Sample.GetRoute() == "" || o.Sample.GetForeignAsset()
 	return rateLimited || unknownTarget || noPage
 }

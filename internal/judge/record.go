@@ -188,7 +188,7 @@ func (r *Record) entryOf(o Outcome) entry {
 	mayBeOldTab := uncounted && e.onNew() || r.mayLackFeature(o)
 	set(inconclusive, !o.Old && (notReady || mayBeOldTab))
 	set(inconclusive, !o.Old && o.Uncompared)
-	set(olderCaller, o.Sample.GetStanding() == donav1.ClientStanding_CLIENT_STANDING_UNSPECIFIED)
+	set(cannotTest, o.Sample.GetStanding() == donav1.ClientStanding_CLIENT_STANDING_UNSPECIFIED)
 	if e.person == 0 {
 		r.stored.CallsWithoutUnit++
 		e.person = max(1, r.stored.CallsWithoutUnit)
@@ -222,7 +222,7 @@ func (r *Record) standingOf(o Outcome, e entry) uint8 {
 		stored.Newcomers = append(stored.Newcomers[max(0, len(stored.Newcomers)+1-maxNewcomers):], visitor)
 	}
 	switch {
-	case e.is(olderCaller):
+	case e.is(cannotTest):
 		return r.guessStanding(o, e)
 	case standing == donav1.ClientStanding_CLIENT_STANDING_ONLY:
 		return returning | onlyUser
@@ -234,10 +234,10 @@ func (r *Record) standingOf(o Outcome, e entry) uint8 {
 	return 0
 }
 
-// guessStanding is for the callers up to 0.6.0, which do not report it.
+// guessStanding is for the callers that report no standing: gRPC clients, and those of the SDK's Pick.
 func (r *Record) guessStanding(o Outcome, e entry) uint8 {
 	stored := r.stored
-	if o.Old && !o.Sample.GetTrial() {
+	if o.Old {
 		stored.OldClients = addToSet(stored.OldClients, e.person, 2)
 	}
 	switch {

@@ -71,10 +71,10 @@ func (f Finding) suspectedRoute(canary, stable string, now time.Time) *donav1.Su
 	continues := recent || expected && now.Sub(f.Latest) < lockoutSeconds*time.Second
 	oldFailsToo := now.Before(f.testFrom) || f.failsOnOld
 	corroborated := f.Level >= Corroborated && !oldFailsToo
-	testable := f.retriesFail && !f.OnlyOlderCallers && now.Sub(f.witnessFailed) < recentTime
+	testable := f.retriesFail && !f.NoCallerTests && now.Sub(f.witnessFailed) < recentTime
 	return &donav1.SuspectedRoute{
 		Route: f.Name, Symptom: f.symptomName(), Shapes: f.Shapes, Detail: f.Describe(canary, stable), Clients: uint32(f.Clients),
-		Corroborated: corroborated, Proven: f.Level == Proven, Recent: recent, OlderCallers: f.OlderCallers,
+		Corroborated: corroborated, Proven: f.Level == Proven, Recent: recent, OlderCallers: f.SomeCallerCannotTest,
 		Recurring:     f.OldFailed <= f.OldWorked && (expected || untried),
 		Testable:      corroborated && testable,
 		WorksOnStable: corroborated && continues && f.worksOnOld,

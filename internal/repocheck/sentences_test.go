@@ -83,7 +83,7 @@ func TestSearchesAreRecognized(t *testing.T) {
 }
 
 var (
-	exemptFile = regexp.MustCompile(`(_test\.go|\.pb\.go|\.gen\.ts)$|^internal/oldtext/`)
+	exemptFile = regexp.MustCompile(`(_test\.go|\.pb\.go|\.gen\.ts)$|^host/internal/state/oldrecords/`)
 
 	sentenceField    = regexp.MustCompile(`^(Get)?(Typed)?(Reason|Details?|Alarms?|Warnings?|Headline|Blocker|Bound)$`)
 	sentenceVariable = regexp.MustCompile(`^(reason|detail|alarm|alert|warning|headline)s?$`)

@@ -198,7 +198,7 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 type ClientStanding int32
 
 const (
-	ClientStanding_CLIENT_STANDING_UNSPECIFIED ClientStanding = 0 // from a caller up to 0.6.0
+	ClientStanding_CLIENT_STANDING_UNSPECIFIED ClientStanding = 0 // the caller does not track its clients and runs no tests, like a gRPC client
 	ClientStanding_CLIENT_STANDING_UNKNOWN     ClientStanding = 1
 	ClientStanding_CLIENT_STANDING_NEW         ClientStanding = 2
 	ClientStanding_CLIENT_STANDING_RETURNING   ClientStanding = 3
@@ -254,7 +254,7 @@ func (ClientStanding) EnumDescriptor() ([]byte, []int) {
 type RedirectKind int32
 
 const (
-	RedirectKind_REDIRECT_KIND_UNSPECIFIED RedirectKind = 0 // no valid redirect, or an older caller
+	RedirectKind_REDIRECT_KIND_UNSPECIFIED RedirectKind = 0 // no valid redirect, or its target is unknown
 	RedirectKind_REDIRECT_KIND_WITHIN_SITE RedirectKind = 1
 	RedirectKind_REDIRECT_KIND_ENTRY_PAGE  RedirectKind = 2 // a login, installer or maintenance page
 	RedirectKind_REDIRECT_KIND_OTHER_SITE  RedirectKind = 3
@@ -845,7 +845,7 @@ const (
 	Alert_KIND_TEST_RUNNING        Alert_Kind = 7 // retries on a suspected route go to the earlier variant
 	Alert_KIND_REHEARSAL_EMPTY     Alert_Kind = 8 // it compared no page
 	Alert_KIND_LOGIN_NOT_REHEARSED Alert_Kind = 9
-	Alert_KIND_ACCEPT_LIST         Alert_Kind = 10 // it has obsolete entries, or an older host ignores it
+	Alert_KIND_ACCEPT_LIST         Alert_Kind = 10 // it has obsolete entries
 	Alert_KIND_NOT_STICKY          Alert_Kind = 11 // browsers load pages through a proxy without --sticky
 	Alert_KIND_DEFERRED            Alert_Kind = 12 // a rollback or an abort waits until stable can serve
 	Alert_KIND_DEADLINE_EXCEEDED   Alert_Kind = 13 // the progress deadline
@@ -930,7 +930,7 @@ func (Alert_Kind) EnumDescriptor() ([]byte, []int) {
 type RolloutStatus_Cause int32
 
 const (
-	RolloutStatus_CAUSE_UNSPECIFIED            RolloutStatus_Cause = 0 // only from hosts up to 0.8.0, which also lack the three fields after cause
+	RolloutStatus_CAUSE_UNSPECIFIED            RolloutStatus_Cause = 0 // never sent
 	RolloutStatus_CAUSE_OTHER                  RolloutStatus_Cause = 1
 	RolloutStatus_CAUSE_STARTING               RolloutStatus_Cause = 2  // PENDING: a canary endpoint runs, but has not passed its health check yet
 	RolloutStatus_CAUSE_CRASHED_AT_STARTUP     RolloutStatus_Cause = 3  // PENDING: a canary endpoint has crashed, and may start again
@@ -1258,7 +1258,7 @@ func (AfterPromotionStatus_State) EnumDescriptor() ([]byte, []int) {
 type AnalysisResult_Cause int32
 
 const (
-	AnalysisResult_CAUSE_UNSPECIFIED      AnalysisResult_Cause = 0 // only from hosts up to 0.8.0
+	AnalysisResult_CAUSE_UNSPECIFIED      AnalysisResult_Cause = 0 // never sent
 	AnalysisResult_CAUSE_OTHER            AnalysisResult_Cause = 1 // such as the provider's own result or error
 	AnalysisResult_CAUSE_NOT_MEASURED     AnalysisResult_Cause = 2 // MISSING: there is no result yet
 	AnalysisResult_CAUSE_EARLIER_STEP     AnalysisResult_Cause = 3 // MISSING: the newest result is from another step
@@ -2137,7 +2137,7 @@ type WatchConfigRequest struct {
 	// Identifies a proxy's machine and listen address. Stops and drains do not wait for a
 	// disconnected client with the same value, identity and IP address. Empty = it replaces none.
 	ListenerId       string `protobuf:"bytes,9,opt,name=listener_id,json=listenerId,proto3" json:"listener_id,omitempty"`
-	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // the client gets ConfigSnapshot.preview, and follows it if it proxies requests
+	SupportsPreviews bool   `protobuf:"varint,10,opt,name=supports_previews,json=supportsPreviews,proto3" json:"supports_previews,omitempty"` // the client follows ConfigSnapshot.preview if it proxies requests
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2276,7 +2276,7 @@ type ConfigSnapshot struct {
 	// current value; absent = no rollout is running. GetStatus omits it.
 	Preview *PreviewTarget `protobuf:"bytes,19,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Outside checksum format 1, and safe to ignore. In a frame of any form it replaces the client's
-	// current value; absent = no calls are sampled or inspected, or the host is 0.6.0 or older. GetStatus omits it.
+	// current value; absent = no calls are sampled or inspected. GetStatus omits it.
 	RouteWatch *RouteWatch `protobuf:"bytes,20,opt,name=route_watch,json=routeWatch,proto3" json:"route_watch,omitempty"`
 	// Outside checksum format 1, and safe to ignore. Only full frames have it, and the host sends
 	// one when it changes. Absent = there is no boundary, or the service is exempt.
@@ -2809,7 +2809,7 @@ type VariantWeight struct {
 	UnderAnalysis    bool     `protobuf:"varint,6,opt,name=under_analysis,json=underAnalysis,proto3" json:"under_analysis,omitempty"`            // a canary: do not eject its endpoints, which would hide their failures
 	Routes           []*Route `protobuf:"bytes,7,rep,name=routes,proto3" json:"routes,omitempty"`                                                // a canary: name these routes in the reports of all variants
 	SampleKey        string   `protobuf:"bytes,8,opt,name=sample_key,json=sampleKey,proto3" json:"sample_key,omitempty"`                         // a canary: if set, report a CallSample with some calls to all variants
-	TrialBasisPoints uint32   `protobuf:"varint,9,opt,name=trial_basis_points,json=trialBasisPoints,proto3" json:"trial_basis_points,omitempty"` // a standby: send it this share of GET and HEAD requests, and sample those
+	TrialBasisPoints uint32   `protobuf:"varint,9,opt,name=trial_basis_points,json=trialBasisPoints,proto3" json:"trial_basis_points,omitempty"` // unused; always 0
 	// First entry only; the same throughout a rollout and the standby time that follows. If it is
 	// set, also sample the calls that are not being compared, with CallSample.basis_points 0.
 	VisitorKey    string `protobuf:"bytes,10,opt,name=visitor_key,json=visitorKey,proto3" json:"visitor_key,omitempty"`
@@ -4046,8 +4046,7 @@ func (x *StatsBatch) GetDropped() uint64 {
 	return 0
 }
 
-// Tells callers which routes look worse on a new version. A caller that follows it ignores
-// VariantWeight.trial_basis_points.
+// Tells callers which routes look worse on a new version.
 type RouteWatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Tests []*RouteTest           `protobuf:"bytes,1,rep,name=tests,proto3" json:"tests,omitempty"` // at most 16
@@ -4399,8 +4398,8 @@ type RehearsalReport struct {
 	Opinions         []*RouteOpinions       `protobuf:"bytes,3,rep,name=opinions,proto3" json:"opinions,omitempty"`                                         // at most 64
 	CanaryVariant    string                 `protobuf:"bytes,4,opt,name=canary_variant,json=canaryVariant,proto3" json:"canary_variant,omitempty"`          // of the opinions
 	ConfigVersion    uint64                 `protobuf:"varint,5,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`         // of the oldest opinion
-	FallbackOpinions []*RouteOpinions       `protobuf:"bytes,6,rep,name=fallback_opinions,json=fallbackOpinions,proto3" json:"fallback_opinions,omitempty"` // for BakeSettings; at most 64, without normal responses
-	BakingVariant    string                 `protobuf:"bytes,7,opt,name=baking_variant,json=bakingVariant,proto3" json:"baking_variant,omitempty"`          // of fallback_opinions
+	FallbackOpinions []*RouteOpinions       `protobuf:"bytes,6,rep,name=fallback_opinions,json=fallbackOpinions,proto3" json:"fallback_opinions,omitempty"` // unused; the host ignores it
+	BakingVariant    string                 `protobuf:"bytes,7,opt,name=baking_variant,json=bakingVariant,proto3" json:"baking_variant,omitempty"`          // unused; the host ignores it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -6171,8 +6170,8 @@ type ControlRolloutRequest struct {
 	Reason        string                       `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	Variant       string                       `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`                      // LIFT_QUARANTINE, ROLLBACK_TO, and ACCEPT_DIFFERENCE, where empty = the newest rollout's canary
 	Differences   []string                     `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`              // ACCEPT_DIFFERENCE: SYMPTOM or SYMPTOM:ROUTE; empty = RolloutStatus.difference
-	RolloutId     string                       `protobuf:"bytes,6,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // if set, the request fails unless this is the service's newest rollout; hosts up to 0.7.0 ignore it
-	Withdrawal    bool                         `protobuf:"varint,7,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`               // ABORT: another variant was requested, so this is no verdict on the canary; hosts up to 0.8.0 ignore it
+	RolloutId     string                       `protobuf:"bytes,6,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // if set, the request fails unless this is the service's newest rollout
+	Withdrawal    bool                         `protobuf:"varint,7,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`               // ABORT: another variant was requested, so this is no verdict on the canary
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6257,7 +6256,7 @@ func (x *ControlRolloutRequest) GetWithdrawal() bool {
 }
 
 // A warning or an alarm, with its facts as fields. Programs should read these, because the text
-// can include a user's own words. Hosts up to 0.8.0 send only the texts.
+// can include a user's own words.
 type Alert struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          Alert_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=dona.v1.Alert_Kind" json:"kind,omitempty"` // treat an unknown value like KIND_OTHER
@@ -6402,11 +6401,11 @@ type RolloutStatus struct {
 	Bake               *BakeStatus            `protobuf:"bytes,32,opt,name=bake,proto3" json:"bake,omitempty"`                                                          // set while the variant that serves has a fallback because of bake_seconds
 	AfterPromotion     *AfterPromotionStatus  `protobuf:"bytes,33,opt,name=after_promotion,json=afterPromotion,proto3" json:"after_promotion,omitempty"`                // set once checks with after_promotion_seconds have begun
 	EndedUnix          int64                  `protobuf:"varint,34,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`                              // 0 while it is in progress
-	Summary            *ReleaseSummary        `protobuf:"bytes,35,opt,name=summary,proto3" json:"summary,omitempty"`                                                    // absent from hosts up to 0.7.0
-	Cause              RolloutStatus_Cause    `protobuf:"varint,36,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`                      // the fact that reason describes
-	BreachedCheck      string                 `protobuf:"bytes,37,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"`                   // the name of the check that caused a rollback, if one did
-	TypedWarnings      []*Alert               `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"`                   // one for each of warnings, in the same order
-	TypedAlarms        []*Alert               `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`                         // one for alarm, and one for a promoted variant that is failing
+	Summary            *ReleaseSummary        `protobuf:"bytes,35,opt,name=summary,proto3" json:"summary,omitempty"`
+	Cause              RolloutStatus_Cause    `protobuf:"varint,36,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`    // the fact that reason describes
+	BreachedCheck      string                 `protobuf:"bytes,37,opt,name=breached_check,json=breachedCheck,proto3" json:"breached_check,omitempty"` // the name of the check that caused a rollback, if one did
+	TypedWarnings      []*Alert               `protobuf:"bytes,38,rep,name=typed_warnings,json=typedWarnings,proto3" json:"typed_warnings,omitempty"` // one for each of warnings, in the same order
+	TypedAlarms        []*Alert               `protobuf:"bytes,39,rep,name=typed_alarms,json=typedAlarms,proto3" json:"typed_alarms,omitempty"`       // one for alarm, and one for a promoted variant that is failing
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6737,7 +6736,7 @@ type ReleaseSummary struct {
 	Details []string `protobuf:"bytes,10,rep,name=details,proto3" json:"details,omitempty"`
 	// While a rollout progresses: the sum of what is left of its steps, for when seconds_left has no estimate.
 	MinSecondsLeft uint32 `protobuf:"varint,11,opt,name=min_seconds_left,json=minSecondsLeft,proto3" json:"min_seconds_left,omitempty"`
-	UsersFailing   bool   `protobuf:"varint,12,opt,name=users_failing,json=usersFailing,proto3" json:"users_failing,omitempty"` // requests of users are failing now; hosts up to 0.8.0 do not set it
+	UsersFailing   bool   `protobuf:"varint,12,opt,name=users_failing,json=usersFailing,proto3" json:"users_failing,omitempty"` // requests of users are failing now
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -9927,7 +9926,7 @@ type Comparison struct {
 	All    *ComparedTraffic       `protobuf:"bytes,1,opt,name=all,proto3" json:"all,omitempty"`       // since the first step
 	Routes []*ComparedTraffic     `protobuf:"bytes,2,rep,name=routes,proto3" json:"routes,omitempty"` // up to 32, busiest first; one with few visitors has a hash as its path
 	Recent *ComparedTraffic       `protobuf:"bytes,3,opt,name=recent,proto3" json:"recent,omitempty"` // up to the last minute of the step, or less on a busy service; at first, only a period at 100% is listed
-	// Calls from xDS clients and from callers up to 0.3.0, which report no clients, paths or
+	// Calls from xDS clients and from other callers that report no clients, paths or
 	// response lengths. They are not included in all.
 	Unidentified *ComparedTraffic `protobuf:"bytes,4,opt,name=unidentified,proto3" json:"unidentified,omitempty"`
 	Cold         bool             `protobuf:"varint,5,opt,name=cold,proto3" json:"cold,omitempty"`        // the canary has only just started to serve
@@ -10113,7 +10112,7 @@ type SuspectedRoute struct {
 	Corroborated bool                   `protobuf:"varint,5,opt,name=corroborated,proto3" json:"corroborated,omitempty"`                     // several clients or the site's only one have it, and stable has not failed alike
 	Proven       bool                   `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`                                 // stable has worked for those clients between the canary's failures
 	Recent       bool                   `protobuf:"varint,7,opt,name=recent,proto3" json:"recent,omitempty"`                                 // it has failed in the last minute
-	OlderCallers bool                   `protobuf:"varint,8,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"` // callers up to 0.6.0, which run no tests, have reported it
+	OlderCallers bool                   `protobuf:"varint,8,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"` // callers that run no tests have reported it; see CLIENT_STANDING_UNSPECIFIED
 	Recurring    bool                   `protobuf:"varint,9,opt,name=recurring,proto3" json:"recurring,omitempty"`                           // at the pace of its failures, the next one is not overdue yet
 	// With inspect: the change that the other fields describe, and then the others in those responses.
 	// The symptom is "shape", or "media-type" for the kind of the whole response.
@@ -10775,7 +10774,7 @@ type CallSample struct {
 	Empty             bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`                                                     // status 200 without a body
 	RedirectLoop      bool                   `protobuf:"varint,6,opt,name=redirect_loop,json=redirectLoop,proto3" json:"redirect_loop,omitempty"`                   // a redirect to the request's own page
 	ForeignAsset      bool                   `protobuf:"varint,7,opt,name=foreign_asset,json=foreignAsset,proto3" json:"foreign_asset,omitempty"`                   // a missing static file that may belong to the other variant
-	Trial             bool                   `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`                                                     // part of a standby trial; basis_points is the standby's chance
+	Trial             bool                   `protobuf:"varint,8,opt,name=trial,proto3" json:"trial,omitempty"`                                                     // unused; the host ignores it
 	Missing           bool                   `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`                                                 // status 200 with an HTML page in place of a script or a style sheet
 	GraphqlErrors     bool                   `protobuf:"varint,10,opt,name=graphql_errors,json=graphqlErrors,proto3" json:"graphql_errors,omitempty"`               // status 200 with a GraphQL response that reports errors
 	Visitor           uint32                 `protobuf:"fixed32,11,opt,name=visitor,proto3" json:"visitor,omitempty"`                                               // like client, but a hash of VariantWeight.visitor_key, so it is the same in every draw

@@ -481,7 +481,7 @@ type RolloutDetail struct {
 	Points          []*RolloutPoint `protobuf:"bytes,8,rep,name=points,proto3" json:"points,omitempty"`
 	IntervalSeconds uint32          `protobuf:"varint,9,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"` // between points; starts at 1 and doubles as needed
 	Comparison      *Comparison     `protobuf:"bytes,10,opt,name=comparison,proto3" json:"comparison,omitempty"`                                  // GetRollout only; absent unless the rollout has the compare gate
-	// GetRollout only; absent unless the old version was kept after the promotion. Hosts up to 0.8.0 send none.
+	// GetRollout only; absent unless the old version was kept after the promotion.
 	TrafficAfterPromotion *TrafficAfterPromotion `protobuf:"bytes,11,opt,name=traffic_after_promotion,json=trafficAfterPromotion,proto3" json:"traffic_after_promotion,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
@@ -1269,7 +1269,7 @@ type ExplainReply struct {
 	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                             // absent if none can serve
 	Error         string                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`                                   // why no endpoint can serve
 	Flags         []*ExplainedFlag       `protobuf:"bytes,7,rep,name=flags,proto3" json:"flags,omitempty"`                                   // the requested flag, or all value flags
-	CallerRegion  string                 `protobuf:"bytes,8,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"` // as requested; hosts up to 0.8.0 ignore it, and leave this empty
+	CallerRegion  string                 `protobuf:"bytes,8,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"` // as requested
 	Boundary      string                 `protobuf:"bytes,9,opt,name=boundary,proto3" json:"boundary,omitempty"`                             // that restricted the decision; empty = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -81,8 +81,8 @@ type Preview struct {
 	// A secret. Send it in the header Dona-Preview, or open SITE/_dona/preview#TOKEN in a browser.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	Site  string `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"` // such as https://example.com, if an endpoint has registered it as rehearse_url
-	// Callers of the service that would ignore the token, because they or their hosts are of a
-	// release without previews. A proxy among them could send a test to stable.
+	// Callers of the service that would ignore the token, because their watches do not set
+	// supports_previews. A proxy among them could send a test to stable.
 	OlderCallers  uint32 `protobuf:"varint,6,opt,name=older_callers,json=olderCallers,proto3" json:"older_callers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -25,7 +25,7 @@ const (
 type VariantStatus_Cause int32
 
 const (
-	VariantStatus_CAUSE_UNSPECIFIED        VariantStatus_Cause = 0 // only from hosts up to 0.8.0
+	VariantStatus_CAUSE_UNSPECIFIED        VariantStatus_Cause = 0 // never sent
 	VariantStatus_CAUSE_OTHER              VariantStatus_Cause = 1
 	VariantStatus_CAUSE_QUEUED             VariantStatus_Cause = 2 // HELD: its automatic rollout has not started yet
 	VariantStatus_CAUSE_BLOCKED            VariantStatus_Cause = 3 // HELD: something keeps its automatic rollout from starting

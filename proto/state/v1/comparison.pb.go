@@ -40,8 +40,6 @@ type ComparisonState struct {
 	Assignments       []*VisitorAssignment   `protobuf:"bytes,13,rep,name=assignments,proto3" json:"assignments,omitempty"` // of the first visitors that brought a unit
 	SecondOpinions    []*v1.RouteOpinions    `protobuf:"bytes,14,rep,name=second_opinions,json=secondOpinions,proto3" json:"second_opinions,omitempty"`
 	ServedRoutes      []uint32               `protobuf:"fixed32,15,rep,packed,name=served_routes,json=servedRoutes,proto3" json:"served_routes,omitempty"`    // hashes of the routes whose second opinions include a normal response
-	Ledger            *RouteLedger           `protobuf:"bytes,16,opt,name=ledger,proto3" json:"ledger,omitempty"`                                             // only hosts of 0.6.0 use it
-	Redirects         []*RouteRedirect       `protobuf:"bytes,17,rep,name=redirects,proto3" json:"redirects,omitempty"`                                       // likewise
 	Addresses         []*AddressRecord       `protobuf:"bytes,18,rep,name=addresses,proto3" json:"addresses,omitempty"`                                       // of the latest clients that were blocked
 	ServedClients     []uint32               `protobuf:"fixed32,19,rep,packed,name=served_clients,json=servedClients,proto3" json:"served_clients,omitempty"` // the first clients that got a normal response
 	unknownFields     protoimpl.UnknownFields
@@ -183,20 +181,6 @@ func (x *ComparisonState) GetServedRoutes() []uint32 {
 	return nil
 }
 
-func (x *ComparisonState) GetLedger() *RouteLedger {
-	if x != nil {
-		return x.Ledger
-	}
-	return nil
-}
-
-func (x *ComparisonState) GetRedirects() []*RouteRedirect {
-	if x != nil {
-		return x.Redirects
-	}
-	return nil
-}
-
 func (x *ComparisonState) GetAddresses() []*AddressRecord {
 	if x != nil {
 		return x.Addresses
@@ -209,168 +193,6 @@ func (x *ComparisonState) GetServedClients() []uint32 {
 		return x.ServedClients
 	}
 	return nil
-}
-
-// RouteLedger records which routes and pages have worked on each variant.
-type RouteLedger struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Pages          []byte                 `protobuf:"bytes,1,opt,name=pages,proto3" json:"pages,omitempty"` // tables; see internal/comparison
-	ClientPages    []byte                 `protobuf:"bytes,2,opt,name=client_pages,json=clientPages,proto3" json:"client_pages,omitempty"`
-	Suspects       []*SuspectRoute        `protobuf:"bytes,3,rep,name=suspects,proto3" json:"suspects,omitempty"`
-	RecentFailures uint32                 `protobuf:"fixed32,4,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"` // a bit for each request that was expected to succeed, the latest lowest
-	FailedUnixMs   int64                  `protobuf:"varint,5,opt,name=failed_unix_ms,json=failedUnixMs,proto3" json:"failed_unix_ms,omitempty"`      // the latest of those failures
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *RouteLedger) Reset() {
-	*x = RouteLedger{}
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RouteLedger) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RouteLedger) ProtoMessage() {}
-
-func (x *RouteLedger) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RouteLedger.ProtoReflect.Descriptor instead.
-func (*RouteLedger) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *RouteLedger) GetPages() []byte {
-	if x != nil {
-		return x.Pages
-	}
-	return nil
-}
-
-func (x *RouteLedger) GetClientPages() []byte {
-	if x != nil {
-		return x.ClientPages
-	}
-	return nil
-}
-
-func (x *RouteLedger) GetSuspects() []*SuspectRoute {
-	if x != nil {
-		return x.Suspects
-	}
-	return nil
-}
-
-func (x *RouteLedger) GetRecentFailures() uint32 {
-	if x != nil {
-		return x.RecentFailures
-	}
-	return 0
-}
-
-func (x *RouteLedger) GetFailedUnixMs() int64 {
-	if x != nil {
-		return x.FailedUnixMs
-	}
-	return 0
-}
-
-// SuspectRoute has the canary's responses with one symptom, on a page that it has never served.
-type SuspectRoute struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Route         uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"` // a hash
-	Query         uint32                 `protobuf:"fixed32,2,opt,name=query,proto3" json:"query,omitempty"`
-	Method        string                 `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
-	Counts        *v1.FailedRoute        `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
-	Clients       []*SuspectRoute_Client `protobuf:"bytes,5,rep,name=clients,proto3" json:"clients,omitempty"`
-	StableServed  bool                   `protobuf:"varint,6,opt,name=stable_served,json=stableServed,proto3" json:"stable_served,omitempty"` // since the latest failure
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SuspectRoute) Reset() {
-	*x = SuspectRoute{}
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SuspectRoute) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SuspectRoute) ProtoMessage() {}
-
-func (x *SuspectRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SuspectRoute.ProtoReflect.Descriptor instead.
-func (*SuspectRoute) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *SuspectRoute) GetRoute() uint32 {
-	if x != nil {
-		return x.Route
-	}
-	return 0
-}
-
-func (x *SuspectRoute) GetQuery() uint32 {
-	if x != nil {
-		return x.Query
-	}
-	return 0
-}
-
-func (x *SuspectRoute) GetMethod() string {
-	if x != nil {
-		return x.Method
-	}
-	return ""
-}
-
-func (x *SuspectRoute) GetCounts() *v1.FailedRoute {
-	if x != nil {
-		return x.Counts
-	}
-	return nil
-}
-
-func (x *SuspectRoute) GetClients() []*SuspectRoute_Client {
-	if x != nil {
-		return x.Clients
-	}
-	return nil
-}
-
-func (x *SuspectRoute) GetStableServed() bool {
-	if x != nil {
-		return x.StableServed
-	}
-	return false
 }
 
 // RouteRedirect is a redirect of a read within the site.
@@ -386,7 +208,7 @@ type RouteRedirect struct {
 
 func (x *RouteRedirect) Reset() {
 	*x = RouteRedirect{}
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -398,7 +220,7 @@ func (x *RouteRedirect) String() string {
 func (*RouteRedirect) ProtoMessage() {}
 
 func (x *RouteRedirect) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[3]
+	mi := &file_state_v1_comparison_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -411,7 +233,7 @@ func (x *RouteRedirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRedirect.ProtoReflect.Descriptor instead.
 func (*RouteRedirect) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *RouteRedirect) GetFrom() uint32 {
@@ -455,7 +277,7 @@ type AddressRecord struct {
 
 func (x *AddressRecord) Reset() {
 	*x = AddressRecord{}
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -467,7 +289,7 @@ func (x *AddressRecord) String() string {
 func (*AddressRecord) ProtoMessage() {}
 
 func (x *AddressRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[4]
+	mi := &file_state_v1_comparison_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -480,7 +302,7 @@ func (x *AddressRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressRecord.ProtoReflect.Descriptor instead.
 func (*AddressRecord) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AddressRecord) GetSource() uint32 {
@@ -524,7 +346,7 @@ type RememberedPages struct {
 
 func (x *RememberedPages) Reset() {
 	*x = RememberedPages{}
-	mi := &file_state_v1_comparison_proto_msgTypes[5]
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +358,7 @@ func (x *RememberedPages) String() string {
 func (*RememberedPages) ProtoMessage() {}
 
 func (x *RememberedPages) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[5]
+	mi := &file_state_v1_comparison_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +371,7 @@ func (x *RememberedPages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedPages.ProtoReflect.Descriptor instead.
 func (*RememberedPages) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RememberedPages) GetPages() []*RememberedPage {
@@ -590,7 +412,7 @@ type RememberedPage struct {
 
 func (x *RememberedPage) Reset() {
 	*x = RememberedPage{}
-	mi := &file_state_v1_comparison_proto_msgTypes[6]
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -602,7 +424,7 @@ func (x *RememberedPage) String() string {
 func (*RememberedPage) ProtoMessage() {}
 
 func (x *RememberedPage) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[6]
+	mi := &file_state_v1_comparison_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -615,7 +437,7 @@ func (x *RememberedPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedPage.ProtoReflect.Descriptor instead.
 func (*RememberedPage) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{6}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RememberedPage) GetPage() *v1.Page {
@@ -646,7 +468,7 @@ type VisitorAssignment struct {
 
 func (x *VisitorAssignment) Reset() {
 	*x = VisitorAssignment{}
-	mi := &file_state_v1_comparison_proto_msgTypes[7]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -658,7 +480,7 @@ func (x *VisitorAssignment) String() string {
 func (*VisitorAssignment) ProtoMessage() {}
 
 func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[7]
+	mi := &file_state_v1_comparison_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -671,7 +493,7 @@ func (x *VisitorAssignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VisitorAssignment.ProtoReflect.Descriptor instead.
 func (*VisitorAssignment) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{7}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VisitorAssignment) GetVisitor() uint32 {
@@ -731,7 +553,7 @@ type TrafficState struct {
 
 func (x *TrafficState) Reset() {
 	*x = TrafficState{}
-	mi := &file_state_v1_comparison_proto_msgTypes[8]
+	mi := &file_state_v1_comparison_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +565,7 @@ func (x *TrafficState) String() string {
 func (*TrafficState) ProtoMessage() {}
 
 func (x *TrafficState) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[8]
+	mi := &file_state_v1_comparison_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +578,7 @@ func (x *TrafficState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficState.ProtoReflect.Descriptor instead.
 func (*TrafficState) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{8}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TrafficState) GetCounts() *v1.ComparedTraffic {
@@ -871,7 +693,7 @@ type SymptomSecond struct {
 
 func (x *SymptomSecond) Reset() {
 	*x = SymptomSecond{}
-	mi := &file_state_v1_comparison_proto_msgTypes[9]
+	mi := &file_state_v1_comparison_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +705,7 @@ func (x *SymptomSecond) String() string {
 func (*SymptomSecond) ProtoMessage() {}
 
 func (x *SymptomSecond) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[9]
+	mi := &file_state_v1_comparison_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +718,7 @@ func (x *SymptomSecond) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymptomSecond.ProtoReflect.Descriptor instead.
 func (*SymptomSecond) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{9}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SymptomSecond) GetUnix() int64 {
@@ -946,7 +768,7 @@ type NormalResponses struct {
 
 func (x *NormalResponses) Reset() {
 	*x = NormalResponses{}
-	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	mi := &file_state_v1_comparison_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +780,7 @@ func (x *NormalResponses) String() string {
 func (*NormalResponses) ProtoMessage() {}
 
 func (x *NormalResponses) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[10]
+	mi := &file_state_v1_comparison_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +793,7 @@ func (x *NormalResponses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NormalResponses.ProtoReflect.Descriptor instead.
 func (*NormalResponses) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NormalResponses) GetCount() uint64 {
@@ -1007,7 +829,7 @@ type AddressSymptom struct {
 
 func (x *AddressSymptom) Reset() {
 	*x = AddressSymptom{}
-	mi := &file_state_v1_comparison_proto_msgTypes[11]
+	mi := &file_state_v1_comparison_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +841,7 @@ func (x *AddressSymptom) String() string {
 func (*AddressSymptom) ProtoMessage() {}
 
 func (x *AddressSymptom) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[11]
+	mi := &file_state_v1_comparison_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +854,7 @@ func (x *AddressSymptom) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressSymptom.ProtoReflect.Descriptor instead.
 func (*AddressSymptom) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AddressSymptom) GetSource() uint32 {
@@ -1066,7 +888,7 @@ type AcceptedDifferences struct {
 
 func (x *AcceptedDifferences) Reset() {
 	*x = AcceptedDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +900,7 @@ func (x *AcceptedDifferences) String() string {
 func (*AcceptedDifferences) ProtoMessage() {}
 
 func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[12]
+	mi := &file_state_v1_comparison_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +913,7 @@ func (x *AcceptedDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptedDifferences.ProtoReflect.Descriptor instead.
 func (*AcceptedDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{12}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AcceptedDifferences) GetVariants() []*VariantDifferences {
@@ -1111,7 +933,7 @@ type VariantDifferences struct {
 
 func (x *VariantDifferences) Reset() {
 	*x = VariantDifferences{}
-	mi := &file_state_v1_comparison_proto_msgTypes[13]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +945,7 @@ func (x *VariantDifferences) String() string {
 func (*VariantDifferences) ProtoMessage() {}
 
 func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[13]
+	mi := &file_state_v1_comparison_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +958,7 @@ func (x *VariantDifferences) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariantDifferences.ProtoReflect.Descriptor instead.
 func (*VariantDifferences) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{13}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VariantDifferences) GetVariant() string {
@@ -1168,7 +990,7 @@ type CohortDraw struct {
 
 func (x *CohortDraw) Reset() {
 	*x = CohortDraw{}
-	mi := &file_state_v1_comparison_proto_msgTypes[14]
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +1002,7 @@ func (x *CohortDraw) String() string {
 func (*CohortDraw) ProtoMessage() {}
 
 func (x *CohortDraw) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[14]
+	mi := &file_state_v1_comparison_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +1015,7 @@ func (x *CohortDraw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CohortDraw.ProtoReflect.Descriptor instead.
 func (*CohortDraw) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{14}
+	return file_state_v1_comparison_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CohortDraw) GetNumber() uint32 {
@@ -1231,71 +1053,11 @@ func (x *CohortDraw) GetCompared() uint64 {
 	return 0
 }
 
-type SuspectRoute_Client struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Hash          uint32                 `protobuf:"fixed32,1,opt,name=hash,proto3" json:"hash,omitempty"`
-	Failures      uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"` // that are not shared
-	Regressions   uint32                 `protobuf:"varint,3,opt,name=regressions,proto3" json:"regressions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SuspectRoute_Client) Reset() {
-	*x = SuspectRoute_Client{}
-	mi := &file_state_v1_comparison_proto_msgTypes[15]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SuspectRoute_Client) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SuspectRoute_Client) ProtoMessage() {}
-
-func (x *SuspectRoute_Client) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_comparison_proto_msgTypes[15]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SuspectRoute_Client.ProtoReflect.Descriptor instead.
-func (*SuspectRoute_Client) Descriptor() ([]byte, []int) {
-	return file_state_v1_comparison_proto_rawDescGZIP(), []int{2, 0}
-}
-
-func (x *SuspectRoute_Client) GetHash() uint32 {
-	if x != nil {
-		return x.Hash
-	}
-	return 0
-}
-
-func (x *SuspectRoute_Client) GetFailures() uint32 {
-	if x != nil {
-		return x.Failures
-	}
-	return 0
-}
-
-func (x *SuspectRoute_Client) GetRegressions() uint32 {
-	if x != nil {
-		return x.Regressions
-	}
-	return 0
-}
-
 var File_state_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xb4\a\n" +
+	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xda\x06\n" +
 	"\x0fComparisonState\x12(\n" +
 	"\x03all\x18\x01 \x01(\v2\x16.state.v1.TrafficStateR\x03all\x12.\n" +
 	"\x06routes\x18\x02 \x03(\v2\x16.state.v1.TrafficStateR\x06routes\x12.\n" +
@@ -1312,28 +1074,9 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\fafter_canary\x18\f \x01(\v2\x16.state.v1.TrafficStateR\vafterCanary\x12=\n" +
 	"\vassignments\x18\r \x03(\v2\x1b.state.v1.VisitorAssignmentR\vassignments\x12?\n" +
 	"\x0fsecond_opinions\x18\x0e \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\x12#\n" +
-	"\rserved_routes\x18\x0f \x03(\aR\fservedRoutes\x12-\n" +
-	"\x06ledger\x18\x10 \x01(\v2\x15.state.v1.RouteLedgerR\x06ledger\x125\n" +
-	"\tredirects\x18\x11 \x03(\v2\x17.state.v1.RouteRedirectR\tredirects\x125\n" +
+	"\rserved_routes\x18\x0f \x03(\aR\fservedRoutes\x125\n" +
 	"\taddresses\x18\x12 \x03(\v2\x17.state.v1.AddressRecordR\taddresses\x12%\n" +
-	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClients\"\xc9\x01\n" +
-	"\vRouteLedger\x12\x14\n" +
-	"\x05pages\x18\x01 \x01(\fR\x05pages\x12!\n" +
-	"\fclient_pages\x18\x02 \x01(\fR\vclientPages\x122\n" +
-	"\bsuspects\x18\x03 \x03(\v2\x16.state.v1.SuspectRouteR\bsuspects\x12'\n" +
-	"\x0frecent_failures\x18\x04 \x01(\aR\x0erecentFailures\x12$\n" +
-	"\x0efailed_unix_ms\x18\x05 \x01(\x03R\ffailedUnixMs\"\xba\x02\n" +
-	"\fSuspectRoute\x12\x14\n" +
-	"\x05route\x18\x01 \x01(\aR\x05route\x12\x14\n" +
-	"\x05query\x18\x02 \x01(\aR\x05query\x12\x16\n" +
-	"\x06method\x18\x03 \x01(\tR\x06method\x12,\n" +
-	"\x06counts\x18\x04 \x01(\v2\x14.dona.v1.FailedRouteR\x06counts\x127\n" +
-	"\aclients\x18\x05 \x03(\v2\x1d.state.v1.SuspectRoute.ClientR\aclients\x12#\n" +
-	"\rstable_served\x18\x06 \x01(\bR\fstableServed\x1aZ\n" +
-	"\x06Client\x12\x12\n" +
-	"\x04hash\x18\x01 \x01(\aR\x04hash\x12\x1a\n" +
-	"\bfailures\x18\x02 \x01(\rR\bfailures\x12 \n" +
-	"\vregressions\x18\x03 \x01(\rR\vregressions\"a\n" +
+	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClientsJ\x04\b\x10\x10\x11J\x04\b\x11\x10\x12\"a\n" +
 	"\rRouteRedirect\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\aR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\aR\x02to\x12\x14\n" +
@@ -1419,60 +1162,51 @@ func file_state_v1_comparison_proto_rawDescGZIP() []byte {
 	return file_state_v1_comparison_proto_rawDescData
 }
 
-var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_state_v1_comparison_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_state_v1_comparison_proto_goTypes = []any{
 	(*ComparisonState)(nil),     // 0: state.v1.ComparisonState
-	(*RouteLedger)(nil),         // 1: state.v1.RouteLedger
-	(*SuspectRoute)(nil),        // 2: state.v1.SuspectRoute
-	(*RouteRedirect)(nil),       // 3: state.v1.RouteRedirect
-	(*AddressRecord)(nil),       // 4: state.v1.AddressRecord
-	(*RememberedPages)(nil),     // 5: state.v1.RememberedPages
-	(*RememberedPage)(nil),      // 6: state.v1.RememberedPage
-	(*VisitorAssignment)(nil),   // 7: state.v1.VisitorAssignment
-	(*TrafficState)(nil),        // 8: state.v1.TrafficState
-	(*SymptomSecond)(nil),       // 9: state.v1.SymptomSecond
-	(*NormalResponses)(nil),     // 10: state.v1.NormalResponses
-	(*AddressSymptom)(nil),      // 11: state.v1.AddressSymptom
-	(*AcceptedDifferences)(nil), // 12: state.v1.AcceptedDifferences
-	(*VariantDifferences)(nil),  // 13: state.v1.VariantDifferences
-	(*CohortDraw)(nil),          // 14: state.v1.CohortDraw
-	(*SuspectRoute_Client)(nil), // 15: state.v1.SuspectRoute.Client
-	(*v1.Comparison)(nil),       // 16: dona.v1.Comparison
-	(*v1.RouteOpinions)(nil),    // 17: dona.v1.RouteOpinions
-	(*v1.FailedRoute)(nil),      // 18: dona.v1.FailedRoute
-	(*v1.Page)(nil),             // 19: dona.v1.Page
-	(*v1.ComparedTraffic)(nil),  // 20: dona.v1.ComparedTraffic
+	(*RouteRedirect)(nil),       // 1: state.v1.RouteRedirect
+	(*AddressRecord)(nil),       // 2: state.v1.AddressRecord
+	(*RememberedPages)(nil),     // 3: state.v1.RememberedPages
+	(*RememberedPage)(nil),      // 4: state.v1.RememberedPage
+	(*VisitorAssignment)(nil),   // 5: state.v1.VisitorAssignment
+	(*TrafficState)(nil),        // 6: state.v1.TrafficState
+	(*SymptomSecond)(nil),       // 7: state.v1.SymptomSecond
+	(*NormalResponses)(nil),     // 8: state.v1.NormalResponses
+	(*AddressSymptom)(nil),      // 9: state.v1.AddressSymptom
+	(*AcceptedDifferences)(nil), // 10: state.v1.AcceptedDifferences
+	(*VariantDifferences)(nil),  // 11: state.v1.VariantDifferences
+	(*CohortDraw)(nil),          // 12: state.v1.CohortDraw
+	(*v1.Comparison)(nil),       // 13: dona.v1.Comparison
+	(*v1.RouteOpinions)(nil),    // 14: dona.v1.RouteOpinions
+	(*v1.Page)(nil),             // 15: dona.v1.Page
+	(*v1.ComparedTraffic)(nil),  // 16: dona.v1.ComparedTraffic
 }
 var file_state_v1_comparison_proto_depIdxs = []int32{
-	8,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
-	8,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
-	8,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
-	8,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
-	16, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
-	8,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
-	8,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
-	8,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
-	7,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
-	17, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
-	1,  // 10: state.v1.ComparisonState.ledger:type_name -> state.v1.RouteLedger
-	3,  // 11: state.v1.ComparisonState.redirects:type_name -> state.v1.RouteRedirect
-	4,  // 12: state.v1.ComparisonState.addresses:type_name -> state.v1.AddressRecord
-	2,  // 13: state.v1.RouteLedger.suspects:type_name -> state.v1.SuspectRoute
-	18, // 14: state.v1.SuspectRoute.counts:type_name -> dona.v1.FailedRoute
-	15, // 15: state.v1.SuspectRoute.clients:type_name -> state.v1.SuspectRoute.Client
-	6,  // 16: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
-	19, // 17: state.v1.RememberedPage.page:type_name -> dona.v1.Page
-	20, // 18: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	11, // 19: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
-	9,  // 20: state.v1.TrafficState.seconds:type_name -> state.v1.SymptomSecond
-	10, // 21: state.v1.TrafficState.normal:type_name -> state.v1.NormalResponses
-	10, // 22: state.v1.SymptomSecond.normal:type_name -> state.v1.NormalResponses
-	13, // 23: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	6,  // 0: state.v1.ComparisonState.all:type_name -> state.v1.TrafficState
+	6,  // 1: state.v1.ComparisonState.routes:type_name -> state.v1.TrafficState
+	6,  // 2: state.v1.ComparisonState.recent:type_name -> state.v1.TrafficState
+	6,  // 3: state.v1.ComparisonState.unidentified:type_name -> state.v1.TrafficState
+	13, // 4: state.v1.ComparisonState.final:type_name -> dona.v1.Comparison
+	6,  // 5: state.v1.ComparisonState.rejected_routes:type_name -> state.v1.TrafficState
+	6,  // 6: state.v1.ComparisonState.after_stable:type_name -> state.v1.TrafficState
+	6,  // 7: state.v1.ComparisonState.after_canary:type_name -> state.v1.TrafficState
+	5,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
+	14, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
+	2,  // 10: state.v1.ComparisonState.addresses:type_name -> state.v1.AddressRecord
+	4,  // 11: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
+	15, // 12: state.v1.RememberedPage.page:type_name -> dona.v1.Page
+	16, // 13: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	9,  // 14: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
+	7,  // 15: state.v1.TrafficState.seconds:type_name -> state.v1.SymptomSecond
+	8,  // 16: state.v1.TrafficState.normal:type_name -> state.v1.NormalResponses
+	8,  // 17: state.v1.SymptomSecond.normal:type_name -> state.v1.NormalResponses
+	11, // 18: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
@@ -1486,7 +1220,7 @@ func file_state_v1_comparison_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_comparison_proto_rawDesc), len(file_state_v1_comparison_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

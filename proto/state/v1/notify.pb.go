@@ -184,7 +184,7 @@ type AnnouncedAlarm struct {
 	Headline    string                  `protobuf:"bytes,6,opt,name=headline,proto3" json:"headline,omitempty"`                              // as last announced
 	Level       v1.ReleaseSummary_Level `protobuf:"varint,7,opt,name=level,proto3,enum=dona.v1.ReleaseSummary_Level" json:"level,omitempty"` // likewise
 	AnnouncedMs int64                   `protobuf:"varint,8,opt,name=announced_ms,json=announcedMs,proto3" json:"announced_ms,omitempty"`    // store clock
-	// Hosts up to 0.8.0 write neither of these.
+	// For every alarm:
 	Identity      string `protobuf:"bytes,9,opt,name=identity,proto3" json:"identity,omitempty"` // a hash that stays the same while the alarm lasts, whatever its text
 	Service       string `protobuf:"bytes,10,opt,name=service,proto3" json:"service,omitempty"`  // empty if it is not about one service
 	unknownFields protoimpl.UnknownFields

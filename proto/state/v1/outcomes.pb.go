@@ -154,7 +154,7 @@ type ReleaseOutcomes struct {
 	Redirects        []*RouteRedirect        `protobuf:"bytes,10,rep,name=redirects,proto3" json:"redirects,omitempty"`                                    // least recently used first
 	WorkedRoutes     []uint32                `protobuf:"fixed32,11,rep,packed,name=worked_routes,json=workedRoutes,proto3" json:"worked_routes,omitempty"` // hashes of the reads that the variant has served
 	Newcomers        []uint32                `protobuf:"fixed32,12,rep,packed,name=newcomers,proto3" json:"newcomers,omitempty"`                           // the latest visitors that are known to be new
-	OldClients       []uint32                `protobuf:"fixed32,13,rep,packed,name=old_clients,json=oldClients,proto3" json:"old_clients,omitempty"`       // the first two of the earlier variants, from callers up to 0.6.0
+	OldClients       []uint32                `protobuf:"fixed32,13,rep,packed,name=old_clients,json=oldClients,proto3" json:"old_clients,omitempty"`       // the first two of the earlier variants, from callers that report no standing
 	CallsWithoutUnit uint32                  `protobuf:"varint,14,opt,name=calls_without_unit,json=callsWithoutUnit,proto3" json:"calls_without_unit,omitempty"`
 	Restored         bool                    `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`                                       // a rollback has given the variant its traffic back
 	Before           []byte                  `protobuf:"bytes,16,opt,name=before,proto3" json:"before,omitempty"`                                            // then, a table of its responses before it was replaced
@@ -816,12 +816,11 @@ func (x *LatestFailure) GetSuspectedSince() uint32 {
 
 // What the last tick concluded from a service's outcomes.
 type Suspicions struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Watch        *v1.RouteWatch         `protobuf:"bytes,1,opt,name=watch,proto3" json:"watch,omitempty"` // for callers
-	Warnings     []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	Kept         []string               `protobuf:"bytes,3,rep,name=kept,proto3" json:"kept,omitempty"`                                     // the earlier variants that must not stop because of them
-	TrialVariant string                 `protobuf:"bytes,4,opt,name=trial_variant,json=trialVariant,proto3" json:"trial_variant,omitempty"` // gets a share of the reads of callers up to 0.6.0, which run no tests
-	Concerns     []*Concern             `protobuf:"bytes,5,rep,name=concerns,proto3" json:"concerns,omitempty"`                             // the facts of the warnings; hosts up to 0.7.0 write none
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Watch    *v1.RouteWatch         `protobuf:"bytes,1,opt,name=watch,proto3" json:"watch,omitempty"` // for callers
+	Warnings []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Kept     []string               `protobuf:"bytes,3,rep,name=kept,proto3" json:"kept,omitempty"`         // the earlier variants that must not stop because of them
+	Concerns []*Concern             `protobuf:"bytes,5,rep,name=concerns,proto3" json:"concerns,omitempty"` // the facts of the warnings
 	// The first and the latest failure of the last time that the whole service failed on both variants.
 	SharedOutageSinceUnix int64 `protobuf:"varint,6,opt,name=shared_outage_since_unix,json=sharedOutageSinceUnix,proto3" json:"shared_outage_since_unix,omitempty"`
 	SharedOutageUnix      int64 `protobuf:"varint,7,opt,name=shared_outage_unix,json=sharedOutageUnix,proto3" json:"shared_outage_unix,omitempty"`
@@ -880,13 +879,6 @@ func (x *Suspicions) GetKept() []string {
 	return nil
 }
 
-func (x *Suspicions) GetTrialVariant() string {
-	if x != nil {
-		return x.TrialVariant
-	}
-	return ""
-}
-
 func (x *Suspicions) GetConcerns() []*Concern {
 	if x != nil {
 		return x.Concerns
@@ -933,12 +925,12 @@ type Concern struct {
 	EndedUnix          int64                  `protobuf:"varint,20,opt,name=ended_unix,json=endedUnix,proto3" json:"ended_unix,omitempty"`                              // the latest failure, once no further one is expected; otherwise 0
 	Excuse             string                 `protobuf:"bytes,21,opt,name=excuse,proto3" json:"excuse,omitempty"`                                                      // a sentence with a likely harmless cause; empty if there is none
 	Recovered          bool                   `protobuf:"varint,22,opt,name=recovered,proto3" json:"recovered,omitempty"`                                               // a request has worked since the latest failure
-	GoBack             *string                `protobuf:"bytes,23,opt,name=go_back,json=goBack,proto3,oneof" json:"go_back,omitempty"`                                  // the variant that the warning advises returning to; hosts up to 0.8.0 write none
+	GoBack             *string                `protobuf:"bytes,23,opt,name=go_back,json=goBack,proto3,oneof" json:"go_back,omitempty"`                                  // the variant that the warning advises returning to; always set, but it may be empty
 	OtherErrors        uint32                 `protobuf:"varint,24,opt,name=other_errors,json=otherErrors,proto3" json:"other_errors,omitempty"`                        // requests with another symptom, which are in neither failed nor worked
 	ControlOtherErrors uint32                 `protobuf:"varint,25,opt,name=control_other_errors,json=controlOtherErrors,proto3" json:"control_other_errors,omitempty"` // likewise, on the control
 	Routes             []string               `protobuf:"bytes,26,rep,name=routes,proto3" json:"routes,omitempty"`                                                      // without a subject: the routes that have the symptom, the worst first
 	Sampled            bool                   `protobuf:"varint,27,opt,name=sampled,proto3" json:"sampled,omitempty"`                                                   // the variant has had more such failures than the counts include
-	LatestUnix         int64                  `protobuf:"varint,28,opt,name=latest_unix,json=latestUnix,proto3" json:"latest_unix,omitempty"`                           // the latest failure or crash; hosts up to 0.8.0 write none
+	LatestUnix         int64                  `protobuf:"varint,28,opt,name=latest_unix,json=latestUnix,proto3" json:"latest_unix,omitempty"`                           // the latest failure or crash; 0 = unknown
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1512,16 +1504,15 @@ const file_state_v1_outcomes_proto_rawDesc = "" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x121\n" +
 	"\bredirect\x18\x03 \x01(\x0e2\x15.dona.v1.RedirectKindR\bredirect\x12#\n" +
 	"\rreceived_unix\x18\x04 \x01(\x03R\freceivedUnix\x12'\n" +
-	"\x0fsuspected_since\x18\x05 \x01(\rR\x0esuspectedSince\"\xa2\x02\n" +
+	"\x0fsuspected_since\x18\x05 \x01(\rR\x0esuspectedSince\"\x83\x02\n" +
 	"\n" +
 	"Suspicions\x12)\n" +
 	"\x05watch\x18\x01 \x01(\v2\x13.dona.v1.RouteWatchR\x05watch\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x12\n" +
-	"\x04kept\x18\x03 \x03(\tR\x04kept\x12#\n" +
-	"\rtrial_variant\x18\x04 \x01(\tR\ftrialVariant\x12-\n" +
+	"\x04kept\x18\x03 \x03(\tR\x04kept\x12-\n" +
 	"\bconcerns\x18\x05 \x03(\v2\x11.state.v1.ConcernR\bconcerns\x127\n" +
 	"\x18shared_outage_since_unix\x18\x06 \x01(\x03R\x15sharedOutageSinceUnix\x12,\n" +
-	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnix\"\x84\b\n" +
+	"\x12shared_outage_unix\x18\a \x01(\x03R\x10sharedOutageUnixJ\x04\b\x04\x10\x05\"\x84\b\n" +
 	"\aConcern\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.state.v1.Concern.KindR\x04kind\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\x12\x18\n" +

@@ -589,8 +589,8 @@ func (x *Rollout) GetCancelledVariant() string {
 	return ""
 }
 
-// The facts of Rollout.reason. A host up to 0.8.0 preserves this message when it replaces the
-// reason, so it is valid only while the checksum matches.
+// The facts of Rollout.reason. They are valid only while the checksum matches the reason; otherwise
+// package oldrecords derives them again.
 type RolloutCause struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         v1.RolloutStatus_Cause `protobuf:"varint,1,opt,name=cause,proto3,enum=dona.v1.RolloutStatus_Cause" json:"cause,omitempty"`
@@ -1830,92 +1830,6 @@ func (x *QueryResult) GetDifferences() []string {
 	return nil
 }
 
-// trial/<service>: the comparison of a failing promoted variant with its standby. Only hosts up to
-// 0.6.0 use it.
-type StandbyTrial struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	RolloutId      string                 `protobuf:"bytes,1,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"`  // of the promotion
-	StartedMs      int64                  `protobuf:"varint,2,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"` // store clock
-	CountedSinceMs int64                  `protobuf:"varint,3,opt,name=counted_since_ms,json=countedSinceMs,proto3" json:"counted_since_ms,omitempty"`
-	Promoted       *StandbyTrial_Calls    `protobuf:"bytes,4,opt,name=promoted,proto3" json:"promoted,omitempty"`
-	Standby        *StandbyTrial_Calls    `protobuf:"bytes,5,opt,name=standby,proto3" json:"standby,omitempty"`
-	GivenUp        bool                   `protobuf:"varint,6,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // it is not repeated for this promotion
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *StandbyTrial) Reset() {
-	*x = StandbyTrial{}
-	mi := &file_state_v1_rollout_proto_msgTypes[16]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StandbyTrial) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StandbyTrial) ProtoMessage() {}
-
-func (x *StandbyTrial) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[16]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StandbyTrial.ProtoReflect.Descriptor instead.
-func (*StandbyTrial) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *StandbyTrial) GetRolloutId() string {
-	if x != nil {
-		return x.RolloutId
-	}
-	return ""
-}
-
-func (x *StandbyTrial) GetStartedMs() int64 {
-	if x != nil {
-		return x.StartedMs
-	}
-	return 0
-}
-
-func (x *StandbyTrial) GetCountedSinceMs() int64 {
-	if x != nil {
-		return x.CountedSinceMs
-	}
-	return 0
-}
-
-func (x *StandbyTrial) GetPromoted() *StandbyTrial_Calls {
-	if x != nil {
-		return x.Promoted
-	}
-	return nil
-}
-
-func (x *StandbyTrial) GetStandby() *StandbyTrial_Calls {
-	if x != nil {
-		return x.Standby
-	}
-	return nil
-}
-
-func (x *StandbyTrial) GetGivenUp() bool {
-	if x != nil {
-		return x.GivenUp
-	}
-	return false
-}
-
 // What the calls to a service with the bake setting have shown. Times are of the wall clock.
 type BakeCalls struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1929,7 +1843,7 @@ type BakeCalls struct {
 
 func (x *BakeCalls) Reset() {
 	*x = BakeCalls{}
-	mi := &file_state_v1_rollout_proto_msgTypes[17]
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +1855,7 @@ func (x *BakeCalls) String() string {
 func (*BakeCalls) ProtoMessage() {}
 
 func (x *BakeCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[17]
+	mi := &file_state_v1_rollout_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1954,7 +1868,7 @@ func (x *BakeCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeCalls.ProtoReflect.Descriptor instead.
 func (*BakeCalls) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{17}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BakeCalls) GetEnabled() bool {
@@ -2001,7 +1915,7 @@ type UsedPage struct {
 
 func (x *UsedPage) Reset() {
 	*x = UsedPage{}
-	mi := &file_state_v1_rollout_proto_msgTypes[18]
+	mi := &file_state_v1_rollout_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +1927,7 @@ func (x *UsedPage) String() string {
 func (*UsedPage) ProtoMessage() {}
 
 func (x *UsedPage) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[18]
+	mi := &file_state_v1_rollout_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2026,7 +1940,7 @@ func (x *UsedPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedPage.ProtoReflect.Descriptor instead.
 func (*UsedPage) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{18}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UsedPage) GetRoute() uint32 {
@@ -2080,28 +1994,19 @@ func (x *UsedPage) GetName() string {
 
 // The calls since a promotion.
 type BakeEvidence struct {
-	state        protoimpl.MessageState  `protogen:"open.v1"`
-	Settings     *v1.BakeSettings        `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	Spec         *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`                                      // of the promotion
-	Usual        []*UsedPage             `protobuf:"bytes,3,rep,name=usual,proto3" json:"usual,omitempty"`                                    // before the promotion
-	Unused       []*UsedPage             `protobuf:"bytes,4,rep,name=unused,proto3" json:"unused,omitempty"`                                  // of those, the ones that have not succeeded since
-	UsualUnknown bool                    `protobuf:"varint,5,opt,name=usual_unknown,json=usualUnknown,proto3" json:"usual_unknown,omitempty"` // the service had calls, but no samples of them
-	// Only hosts of 0.6.0 use the other fields. They require comparison to be set.
-	Comparison           *ComparisonState `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
-	Pairs                []*PairRun       `protobuf:"bytes,7,rep,name=pairs,proto3" json:"pairs,omitempty"`
-	FallbackFailedUnixMs int64            `protobuf:"varint,8,opt,name=fallback_failed_unix_ms,json=fallbackFailedUnixMs,proto3" json:"fallback_failed_unix_ms,omitempty"` // its latest failure in a second opinion
-	Turns                []*RouteTurns    `protobuf:"bytes,9,rep,name=turns,proto3" json:"turns,omitempty"`
-	Rates                *StandbyTrial    `protobuf:"bytes,10,opt,name=rates,proto3" json:"rates,omitempty"`                                            // the variant's reads and the fallback's second opinions, since a failure
-	FailureLimit         float64          `protobuf:"fixed64,11,opt,name=failure_limit,json=failureLimit,proto3" json:"failure_limit,omitempty"`        // below this rate, those counts are discarded
-	DifferedUnixMs       int64            `protobuf:"varint,12,opt,name=differed_unix_ms,json=differedUnixMs,proto3" json:"differed_unix_ms,omitempty"` // the latest second opinion in which the fallback succeeded
-	UsualNotFound        float64          `protobuf:"fixed64,13,opt,name=usual_not_found,json=usualNotFound,proto3" json:"usual_not_found,omitempty"`   // the share of such responses before the promotion
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Settings      *v1.BakeSettings        `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	Spec          *v1.StartRolloutRequest `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`                                      // of the promotion
+	Usual         []*UsedPage             `protobuf:"bytes,3,rep,name=usual,proto3" json:"usual,omitempty"`                                    // before the promotion
+	Unused        []*UsedPage             `protobuf:"bytes,4,rep,name=unused,proto3" json:"unused,omitempty"`                                  // of those, the ones that have not succeeded since
+	UsualUnknown  bool                    `protobuf:"varint,5,opt,name=usual_unknown,json=usualUnknown,proto3" json:"usual_unknown,omitempty"` // the service had calls, but no samples of them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BakeEvidence) Reset() {
 	*x = BakeEvidence{}
-	mi := &file_state_v1_rollout_proto_msgTypes[19]
+	mi := &file_state_v1_rollout_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2018,7 @@ func (x *BakeEvidence) String() string {
 func (*BakeEvidence) ProtoMessage() {}
 
 func (x *BakeEvidence) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[19]
+	mi := &file_state_v1_rollout_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2031,7 @@ func (x *BakeEvidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BakeEvidence.ProtoReflect.Descriptor instead.
 func (*BakeEvidence) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{19}
+	return file_state_v1_rollout_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BakeEvidence) GetSettings() *v1.BakeSettings {
@@ -2162,316 +2067,6 @@ func (x *BakeEvidence) GetUsualUnknown() bool {
 		return x.UsualUnknown
 	}
 	return false
-}
-
-func (x *BakeEvidence) GetComparison() *ComparisonState {
-	if x != nil {
-		return x.Comparison
-	}
-	return nil
-}
-
-func (x *BakeEvidence) GetPairs() []*PairRun {
-	if x != nil {
-		return x.Pairs
-	}
-	return nil
-}
-
-func (x *BakeEvidence) GetFallbackFailedUnixMs() int64 {
-	if x != nil {
-		return x.FallbackFailedUnixMs
-	}
-	return 0
-}
-
-func (x *BakeEvidence) GetTurns() []*RouteTurns {
-	if x != nil {
-		return x.Turns
-	}
-	return nil
-}
-
-func (x *BakeEvidence) GetRates() *StandbyTrial {
-	if x != nil {
-		return x.Rates
-	}
-	return nil
-}
-
-func (x *BakeEvidence) GetFailureLimit() float64 {
-	if x != nil {
-		return x.FailureLimit
-	}
-	return 0
-}
-
-func (x *BakeEvidence) GetDifferedUnixMs() int64 {
-	if x != nil {
-		return x.DifferedUnixMs
-	}
-	return 0
-}
-
-func (x *BakeEvidence) GetUsualNotFound() float64 {
-	if x != nil {
-		return x.UsualNotFound
-	}
-	return 0
-}
-
-// The second opinions on a page since it last worked on the baking variant.
-type PairRun struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pairs         *v1.RouteOpinions      `protobuf:"bytes,1,opt,name=pairs,proto3" json:"pairs,omitempty"`
-	FirstUnixMs   int64                  `protobuf:"varint,2,opt,name=first_unix_ms,json=firstUnixMs,proto3" json:"first_unix_ms,omitempty"`
-	LastUnixMs    int64                  `protobuf:"varint,3,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
-	Anonymous     bool                   `protobuf:"varint,4,opt,name=anonymous,proto3" json:"anonymous,omitempty"` // it has failed for a client without cookies or credentials
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PairRun) Reset() {
-	*x = PairRun{}
-	mi := &file_state_v1_rollout_proto_msgTypes[20]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PairRun) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PairRun) ProtoMessage() {}
-
-func (x *PairRun) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[20]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PairRun.ProtoReflect.Descriptor instead.
-func (*PairRun) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{20}
-}
-
-func (x *PairRun) GetPairs() *v1.RouteOpinions {
-	if x != nil {
-		return x.Pairs
-	}
-	return nil
-}
-
-func (x *PairRun) GetFirstUnixMs() int64 {
-	if x != nil {
-		return x.FirstUnixMs
-	}
-	return 0
-}
-
-func (x *PairRun) GetLastUnixMs() int64 {
-	if x != nil {
-		return x.LastUnixMs
-	}
-	return 0
-}
-
-func (x *PairRun) GetAnonymous() bool {
-	if x != nil {
-		return x.Anonymous
-	}
-	return false
-}
-
-// The times that the fallback got the traffic in order to test a route.
-type RouteTurns struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Route            uint32                 `protobuf:"fixed32,1,opt,name=route,proto3" json:"route,omitempty"`         // a hash
-	Difference       string                 `protobuf:"bytes,2,opt,name=difference,proto3" json:"difference,omitempty"` // that the latest turn tested
-	Count            uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	Worked           uint32                 `protobuf:"varint,4,opt,name=worked,proto3" json:"worked,omitempty"`                                                 // turns in a row in which the route worked
-	Shared           bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`                                                 // it has failed on the fallback too
-	StartedUnixMs    int64                  `protobuf:"varint,6,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`            // 0 = no turn is running
-	Responded        bool                   `protobuf:"varint,7,opt,name=responded,proto3" json:"responded,omitempty"`                                           // the fallback, in the running turn
-	CountsFromUnixMs int64                  `protobuf:"varint,8,opt,name=counts_from_unix_ms,json=countsFromUnixMs,proto3" json:"counts_from_unix_ms,omitempty"` // earlier requests do not set failed_again
-	FailedAgain      bool                   `protobuf:"varint,9,opt,name=failed_again,json=failedAgain,proto3" json:"failed_again,omitempty"`                    // on the baking variant, since the latest turn
-	DeadLink         bool                   `protobuf:"varint,10,opt,name=dead_link,json=deadLink,proto3" json:"dead_link,omitempty"`                            // neither variant has the route, so it works if visitors stop requesting it
-	OtherRequests    uint32                 `protobuf:"varint,11,opt,name=other_requests,json=otherRequests,proto3" json:"other_requests,omitempty"`             // of users, to the fallback in the running turn
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
-}
-
-func (x *RouteTurns) Reset() {
-	*x = RouteTurns{}
-	mi := &file_state_v1_rollout_proto_msgTypes[21]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RouteTurns) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RouteTurns) ProtoMessage() {}
-
-func (x *RouteTurns) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[21]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RouteTurns.ProtoReflect.Descriptor instead.
-func (*RouteTurns) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{21}
-}
-
-func (x *RouteTurns) GetRoute() uint32 {
-	if x != nil {
-		return x.Route
-	}
-	return 0
-}
-
-func (x *RouteTurns) GetDifference() string {
-	if x != nil {
-		return x.Difference
-	}
-	return ""
-}
-
-func (x *RouteTurns) GetCount() uint32 {
-	if x != nil {
-		return x.Count
-	}
-	return 0
-}
-
-func (x *RouteTurns) GetWorked() uint32 {
-	if x != nil {
-		return x.Worked
-	}
-	return 0
-}
-
-func (x *RouteTurns) GetShared() bool {
-	if x != nil {
-		return x.Shared
-	}
-	return false
-}
-
-func (x *RouteTurns) GetStartedUnixMs() int64 {
-	if x != nil {
-		return x.StartedUnixMs
-	}
-	return 0
-}
-
-func (x *RouteTurns) GetResponded() bool {
-	if x != nil {
-		return x.Responded
-	}
-	return false
-}
-
-func (x *RouteTurns) GetCountsFromUnixMs() int64 {
-	if x != nil {
-		return x.CountsFromUnixMs
-	}
-	return 0
-}
-
-func (x *RouteTurns) GetFailedAgain() bool {
-	if x != nil {
-		return x.FailedAgain
-	}
-	return false
-}
-
-func (x *RouteTurns) GetDeadLink() bool {
-	if x != nil {
-		return x.DeadLink
-	}
-	return false
-}
-
-func (x *RouteTurns) GetOtherRequests() uint32 {
-	if x != nil {
-		return x.OtherRequests
-	}
-	return 0
-}
-
-type StandbyTrial_Calls struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Total         uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
-	Failed        uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
-	Unusual       uint64                 `protobuf:"varint,3,opt,name=unusual,proto3" json:"unusual,omitempty"` // failed, or with another symptom of the compare gate
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StandbyTrial_Calls) Reset() {
-	*x = StandbyTrial_Calls{}
-	mi := &file_state_v1_rollout_proto_msgTypes[22]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StandbyTrial_Calls) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StandbyTrial_Calls) ProtoMessage() {}
-
-func (x *StandbyTrial_Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_state_v1_rollout_proto_msgTypes[22]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StandbyTrial_Calls.ProtoReflect.Descriptor instead.
-func (*StandbyTrial_Calls) Descriptor() ([]byte, []int) {
-	return file_state_v1_rollout_proto_rawDescGZIP(), []int{16, 0}
-}
-
-func (x *StandbyTrial_Calls) GetTotal() uint64 {
-	if x != nil {
-		return x.Total
-	}
-	return 0
-}
-
-func (x *StandbyTrial_Calls) GetFailed() uint64 {
-	if x != nil {
-		return x.Failed
-	}
-	return 0
-}
-
-func (x *StandbyTrial_Calls) GetUnusual() uint64 {
-	if x != nil {
-		return x.Unusual
-	}
-	return 0
 }
 
 var File_state_v1_rollout_proto protoreflect.FileDescriptor
@@ -2680,20 +2275,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
 	"assessment\x18\x0f \x01(\fR\n" +
 	"assessment\x12 \n" +
-	"\vdifferences\x18\x10 \x03(\tR\vdifferences\"\xd4\x02\n" +
-	"\fStandbyTrial\x12\x1d\n" +
-	"\n" +
-	"rollout_id\x18\x01 \x01(\tR\trolloutId\x12\x1d\n" +
-	"\n" +
-	"started_ms\x18\x02 \x01(\x03R\tstartedMs\x12(\n" +
-	"\x10counted_since_ms\x18\x03 \x01(\x03R\x0ecountedSinceMs\x128\n" +
-	"\bpromoted\x18\x04 \x01(\v2\x1c.state.v1.StandbyTrial.CallsR\bpromoted\x126\n" +
-	"\astandby\x18\x05 \x01(\v2\x1c.state.v1.StandbyTrial.CallsR\astandby\x12\x19\n" +
-	"\bgiven_up\x18\x06 \x01(\bR\agivenUp\x1aO\n" +
-	"\x05Calls\x12\x14\n" +
-	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\x04R\x06failed\x12\x18\n" +
-	"\aunusual\x18\x03 \x01(\x04R\aunusual\"\xa6\x01\n" +
+	"\vdifferences\x18\x10 \x03(\tR\vdifferences\"\xa6\x01\n" +
 	"\tBakeCalls\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12&\n" +
 	"\x04used\x18\x02 \x03(\v2\x12.state.v1.UsedPageR\x04used\x122\n" +
@@ -2706,46 +2288,13 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\tanonymous\x18\x04 \x01(\bR\tanonymous\x12\x12\n" +
 	"\x04uses\x18\x05 \x01(\x02R\x04uses\x12\x1b\n" +
 	"\tused_unix\x18\x06 \x01(\x03R\busedUnix\x12\x12\n" +
-	"\x04name\x18\a \x01(\tR\x04name\"\xda\x04\n" +
+	"\x04name\x18\a \x01(\tR\x04name\"\xf4\x01\n" +
 	"\fBakeEvidence\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x12(\n" +
 	"\x05usual\x18\x03 \x03(\v2\x12.state.v1.UsedPageR\x05usual\x12*\n" +
 	"\x06unused\x18\x04 \x03(\v2\x12.state.v1.UsedPageR\x06unused\x12#\n" +
-	"\rusual_unknown\x18\x05 \x01(\bR\fusualUnknown\x129\n" +
-	"\n" +
-	"comparison\x18\x06 \x01(\v2\x19.state.v1.ComparisonStateR\n" +
-	"comparison\x12'\n" +
-	"\x05pairs\x18\a \x03(\v2\x11.state.v1.PairRunR\x05pairs\x125\n" +
-	"\x17fallback_failed_unix_ms\x18\b \x01(\x03R\x14fallbackFailedUnixMs\x12*\n" +
-	"\x05turns\x18\t \x03(\v2\x14.state.v1.RouteTurnsR\x05turns\x12,\n" +
-	"\x05rates\x18\n" +
-	" \x01(\v2\x16.state.v1.StandbyTrialR\x05rates\x12#\n" +
-	"\rfailure_limit\x18\v \x01(\x01R\ffailureLimit\x12(\n" +
-	"\x10differed_unix_ms\x18\f \x01(\x03R\x0edifferedUnixMs\x12&\n" +
-	"\x0fusual_not_found\x18\r \x01(\x01R\rusualNotFound\"\x9b\x01\n" +
-	"\aPairRun\x12,\n" +
-	"\x05pairs\x18\x01 \x01(\v2\x16.dona.v1.RouteOpinionsR\x05pairs\x12\"\n" +
-	"\rfirst_unix_ms\x18\x02 \x01(\x03R\vfirstUnixMs\x12 \n" +
-	"\flast_unix_ms\x18\x03 \x01(\x03R\n" +
-	"lastUnixMs\x12\x1c\n" +
-	"\tanonymous\x18\x04 \x01(\bR\tanonymous\"\xe4\x02\n" +
-	"\n" +
-	"RouteTurns\x12\x14\n" +
-	"\x05route\x18\x01 \x01(\aR\x05route\x12\x1e\n" +
-	"\n" +
-	"difference\x18\x02 \x01(\tR\n" +
-	"difference\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\rR\x05count\x12\x16\n" +
-	"\x06worked\x18\x04 \x01(\rR\x06worked\x12\x16\n" +
-	"\x06shared\x18\x05 \x01(\bR\x06shared\x12&\n" +
-	"\x0fstarted_unix_ms\x18\x06 \x01(\x03R\rstartedUnixMs\x12\x1c\n" +
-	"\tresponded\x18\a \x01(\bR\tresponded\x12-\n" +
-	"\x13counts_from_unix_ms\x18\b \x01(\x03R\x10countsFromUnixMs\x12!\n" +
-	"\ffailed_again\x18\t \x01(\bR\vfailedAgain\x12\x1b\n" +
-	"\tdead_link\x18\n" +
-	" \x01(\bR\bdeadLink\x12%\n" +
-	"\x0eother_requests\x18\v \x01(\rR\rotherRequestsB\x96\x01\n" +
+	"\rusual_unknown\x18\x05 \x01(\bR\fusualUnknownJ\x04\b\x06\x10\x0eB\x96\x01\n" +
 	"\fcom.state.v1B\fRolloutProtoP\x01Z7github.com/dodona-project/dodona/proto/state/v1;statev1\xa2\x02\x03SXX\xaa\x02\bState.V1\xca\x02\bState\\V1\xe2\x02\x14State\\V1\\GPBMetadata\xea\x02\tState::V1b\x06proto3"
 
 var (
@@ -2760,7 +2309,7 @@ func file_state_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_state_v1_rollout_proto_rawDescData
 }
 
-var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_state_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_state_v1_rollout_proto_goTypes = []any{
 	(*Rollout)(nil),                 // 0: state.v1.Rollout
 	(*RolloutCause)(nil),            // 1: state.v1.RolloutCause
@@ -2778,44 +2327,38 @@ var file_state_v1_rollout_proto_goTypes = []any{
 	(*Histogram)(nil),               // 13: state.v1.Histogram
 	(*QueryRun)(nil),                // 14: state.v1.QueryRun
 	(*QueryResult)(nil),             // 15: state.v1.QueryResult
-	(*StandbyTrial)(nil),            // 16: state.v1.StandbyTrial
-	(*BakeCalls)(nil),               // 17: state.v1.BakeCalls
-	(*UsedPage)(nil),                // 18: state.v1.UsedPage
-	(*BakeEvidence)(nil),            // 19: state.v1.BakeEvidence
-	(*PairRun)(nil),                 // 20: state.v1.PairRun
-	(*RouteTurns)(nil),              // 21: state.v1.RouteTurns
-	(*StandbyTrial_Calls)(nil),      // 22: state.v1.StandbyTrial.Calls
-	(*v1.StartRolloutRequest)(nil),  // 23: dona.v1.StartRolloutRequest
-	(v1.RolloutStatus_State)(0),     // 24: dona.v1.RolloutStatus.State
-	(*v1.AnalysisResult)(nil),       // 25: dona.v1.AnalysisResult
-	(*CohortDraw)(nil),              // 26: state.v1.CohortDraw
-	(*v1.AfterPromotionStatus)(nil), // 27: dona.v1.AfterPromotionStatus
-	(v1.RolloutStatus_Cause)(0),     // 28: dona.v1.RolloutStatus.Cause
-	(*v1.OpenCalls)(nil),            // 29: dona.v1.OpenCalls
-	(v1.Verdict)(0),                 // 30: dona.v1.Verdict
-	(*v11.ValueRange)(nil),          // 31: plugin.v1.ValueRange
-	(*v1.BakeSettings)(nil),         // 32: dona.v1.BakeSettings
-	(*ComparisonState)(nil),         // 33: state.v1.ComparisonState
-	(*v1.RouteOpinions)(nil),        // 34: dona.v1.RouteOpinions
+	(*BakeCalls)(nil),               // 16: state.v1.BakeCalls
+	(*UsedPage)(nil),                // 17: state.v1.UsedPage
+	(*BakeEvidence)(nil),            // 18: state.v1.BakeEvidence
+	(*v1.StartRolloutRequest)(nil),  // 19: dona.v1.StartRolloutRequest
+	(v1.RolloutStatus_State)(0),     // 20: dona.v1.RolloutStatus.State
+	(*v1.AnalysisResult)(nil),       // 21: dona.v1.AnalysisResult
+	(*CohortDraw)(nil),              // 22: state.v1.CohortDraw
+	(*v1.AfterPromotionStatus)(nil), // 23: dona.v1.AfterPromotionStatus
+	(v1.RolloutStatus_Cause)(0),     // 24: dona.v1.RolloutStatus.Cause
+	(*v1.OpenCalls)(nil),            // 25: dona.v1.OpenCalls
+	(v1.Verdict)(0),                 // 26: dona.v1.Verdict
+	(*v11.ValueRange)(nil),          // 27: plugin.v1.ValueRange
+	(*v1.BakeSettings)(nil),         // 28: dona.v1.BakeSettings
 }
 var file_state_v1_rollout_proto_depIdxs = []int32{
-	23, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
-	24, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
-	24, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
-	25, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
-	24, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
+	19, // 0: state.v1.Rollout.spec:type_name -> dona.v1.StartRolloutRequest
+	20, // 1: state.v1.Rollout.state:type_name -> dona.v1.RolloutStatus.State
+	20, // 2: state.v1.Rollout.paused_from:type_name -> dona.v1.RolloutStatus.State
+	21, // 3: state.v1.Rollout.analysis:type_name -> dona.v1.AnalysisResult
+	20, // 4: state.v1.Rollout.deferred:type_name -> dona.v1.RolloutStatus.State
 	3,  // 5: state.v1.Rollout.query_failures:type_name -> state.v1.QueryFailures
-	25, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
+	21, // 6: state.v1.Rollout.builtin_checks:type_name -> dona.v1.AnalysisResult
 	0,  // 7: state.v1.Rollout.previous:type_name -> state.v1.Rollout
-	26, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
+	22, // 8: state.v1.Rollout.draw:type_name -> state.v1.CohortDraw
 	13, // 9: state.v1.Rollout.usual:type_name -> state.v1.Histogram
 	2,  // 10: state.v1.Rollout.pause:type_name -> state.v1.CanaryPause
-	27, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	25, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
+	23, // 11: state.v1.Rollout.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	21, // 12: state.v1.Rollout.after_promotion_results:type_name -> dona.v1.AnalysisResult
 	1,  // 13: state.v1.Rollout.cause:type_name -> state.v1.RolloutCause
-	28, // 14: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
+	24, // 14: state.v1.RolloutCause.cause:type_name -> dona.v1.RolloutStatus.Cause
 	5,  // 15: state.v1.OpenReports.reports:type_name -> state.v1.OpenReport
-	29, // 16: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
+	25, // 16: state.v1.OpenReport.calls:type_name -> dona.v1.OpenCalls
 	13, // 17: state.v1.StepCounts.canary:type_name -> state.v1.Histogram
 	13, // 18: state.v1.StepCounts.stable:type_name -> state.v1.Histogram
 	13, // 19: state.v1.StepCounts.late_canary:type_name -> state.v1.Histogram
@@ -2830,26 +2373,19 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	11, // 28: state.v1.Window.observations:type_name -> state.v1.Observation
 	13, // 29: state.v1.Bucket.calls:type_name -> state.v1.Histogram
 	15, // 30: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	30, // 31: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	31, // 32: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	22, // 33: state.v1.StandbyTrial.promoted:type_name -> state.v1.StandbyTrial.Calls
-	22, // 34: state.v1.StandbyTrial.standby:type_name -> state.v1.StandbyTrial.Calls
-	18, // 35: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
-	19, // 36: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
-	32, // 37: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
-	23, // 38: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
-	18, // 39: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
-	18, // 40: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
-	33, // 41: state.v1.BakeEvidence.comparison:type_name -> state.v1.ComparisonState
-	20, // 42: state.v1.BakeEvidence.pairs:type_name -> state.v1.PairRun
-	21, // 43: state.v1.BakeEvidence.turns:type_name -> state.v1.RouteTurns
-	16, // 44: state.v1.BakeEvidence.rates:type_name -> state.v1.StandbyTrial
-	34, // 45: state.v1.PairRun.pairs:type_name -> dona.v1.RouteOpinions
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	26, // 31: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	27, // 32: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	17, // 33: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	18, // 34: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	28, // 35: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	19, // 36: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 37: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	17, // 38: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }
@@ -2864,7 +2400,7 @@ func file_state_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_state_v1_rollout_proto_rawDesc), len(file_state_v1_rollout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -550,7 +550,7 @@ type EndpointState struct {
 	ReleaseId    string                 `protobuf:"bytes,12,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"` // as the endpoint states it; empty = unknown
 	Failure      string                 `protobuf:"bytes,13,opt,name=failure,proto3" json:"failure,omitempty"`                      // why it has failed or, if it only drains, why it is not healthy yet
 	Misplaced    bool                   `protobuf:"varint,14,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                 // its address lies only in other regions' networks, so the head does not count it as live
-	// Snapshots with a higher version have this registration. Absent if an older host wrote the record.
+	// Snapshots with a higher version have this registration. If it is absent, it is estimated.
 	AfterVersion  *uint64 `protobuf:"varint,15,opt,name=after_version,json=afterVersion,proto3,oneof" json:"after_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1519,10 +1519,9 @@ type Bake struct {
 	FallbackSinceMs int64                  `protobuf:"varint,4,opt,name=fallback_since_ms,json=fallbackSinceMs,proto3" json:"fallback_since_ms,omitempty"` // store clock
 	DeadlineMs      int64                  `protobuf:"varint,5,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
 	Unproven        string                 `protobuf:"bytes,6,opt,name=unproven,proto3" json:"unproven,omitempty"`                                    // see dona.v1.BakeStatus
-	Turn            string                 `protobuf:"bytes,7,opt,name=turn,proto3" json:"turn,omitempty"`                                            // only hosts of 0.6.0 set it, and then give the fallback all traffic
 	Expired         bool                   `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`                                     // the deadline passed before the variant was proven
 	Forced          bool                   `protobuf:"varint,9,opt,name=forced,proto3" json:"forced,omitempty"`                                       // an operator promoted the variant with PROMOTE_ALL
-	OwnGate         bool                   `protobuf:"varint,10,opt,name=own_gate,json=ownGate,proto3" json:"own_gate,omitempty"`                     // the comparison was advisory, so the host's evidence only warns; 0.8.0 also sets it for a replaced one
+	OwnGate         bool                   `protobuf:"varint,10,opt,name=own_gate,json=ownGate,proto3" json:"own_gate,omitempty"`                     // the comparison was advisory, so the host's evidence only warns
 	Untried         uint32                 `protobuf:"varint,11,opt,name=untried,proto3" json:"untried,omitempty"`                                    // how many usual routes have not worked yet
 	UntriedExample  string                 `protobuf:"bytes,12,opt,name=untried_example,json=untriedExample,proto3" json:"untried_example,omitempty"` // one of them, if any has a name
 	unknownFields   protoimpl.UnknownFields
@@ -1601,13 +1600,6 @@ func (x *Bake) GetUnproven() string {
 	return ""
 }
 
-func (x *Bake) GetTurn() string {
-	if x != nil {
-		return x.Turn
-	}
-	return ""
-}
-
 func (x *Bake) GetExpired() bool {
 	if x != nil {
 		return x.Expired
@@ -1665,10 +1657,10 @@ type VariantRecord struct {
 	Gated              bool                     `protobuf:"varint,18,opt,name=gated,proto3" json:"gated,omitempty"`                                                      // its controller last reported it as a canary, so it has only the surge endpoints
 	Usual              *Histogram               `protobuf:"bytes,19,opt,name=usual,proto3" json:"usual,omitempty"`                                                       // a standby: its successor's calls before the promotion
 	FailingSymptom     string                   `protobuf:"bytes,20,opt,name=failing_symptom,json=failingSymptom,proto3" json:"failing_symptom,omitempty"`               // with failing_successor: describes a symptom other than failures
-	FailuresAccepted   bool                     `protobuf:"varint,21,opt,name=failures_accepted,json=failuresAccepted,proto3" json:"failures_accepted,omitempty"`        // with failing_successor: the failures of a route are intended; only hosts up to 0.8.0 set it
-	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                     // of reason, after an abort; hosts up to 0.8.0 write none
-	FailingSymptomName string                   `protobuf:"bytes,23,opt,name=failing_symptom_name,json=failingSymptomName,proto3" json:"failing_symptom_name,omitempty"` // of failing_symptom, such as "slow"; hosts up to 0.8.0 write none
-	Rates              *FailureRates            `protobuf:"bytes,30,opt,name=rates,proto3" json:"rates,omitempty"`                                                       // a standby; hosts up to 0.8.0 write none
+	FailuresAccepted   bool                     `protobuf:"varint,21,opt,name=failures_accepted,json=failuresAccepted,proto3" json:"failures_accepted,omitempty"`        // only package oldrecords reads it, and nothing sets it
+	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                     // of reason, after an abort
+	FailingSymptomName string                   `protobuf:"bytes,23,opt,name=failing_symptom_name,json=failingSymptomName,proto3" json:"failing_symptom_name,omitempty"` // of failing_symptom, such as "slow"; empty = unknown
+	Rates              *FailureRates            `protobuf:"bytes,30,opt,name=rates,proto3" json:"rates,omitempty"`                                                       // a standby; absent = unknown
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -2999,7 +2991,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"lacks_data\x18\v \x01(\bR\tlacksData\x12#\n" +
 	"\runmeasured_ms\x18\f \x01(\x03R\funmeasuredMs\x12\x14\n" +
-	"\x05state\x18\r \x01(\fR\x05state\"\x81\x03\n" +
+	"\x05state\x18\r \x01(\fR\x05state\"\xf3\x02\n" +
 	"\x04Bake\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.dona.v1.BakeSettingsR\bsettings\x12\x1d\n" +
 	"\n" +
@@ -3008,14 +3000,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11fallback_since_ms\x18\x04 \x01(\x03R\x0ffallbackSinceMs\x12\x1f\n" +
 	"\vdeadline_ms\x18\x05 \x01(\x03R\n" +
 	"deadlineMs\x12\x1a\n" +
-	"\bunproven\x18\x06 \x01(\tR\bunproven\x12\x12\n" +
-	"\x04turn\x18\a \x01(\tR\x04turn\x12\x18\n" +
+	"\bunproven\x18\x06 \x01(\tR\bunproven\x12\x18\n" +
 	"\aexpired\x18\b \x01(\bR\aexpired\x12\x16\n" +
 	"\x06forced\x18\t \x01(\bR\x06forced\x12\x19\n" +
 	"\bown_gate\x18\n" +
 	" \x01(\bR\aownGate\x12\x18\n" +
 	"\auntried\x18\v \x01(\rR\auntried\x12'\n" +
-	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExample\"\xe4\a\n" +
+	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExampleJ\x04\b\a\x10\b\"\xe4\a\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +

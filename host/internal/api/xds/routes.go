@@ -70,7 +70,7 @@ func (c *config) action(split []share) *routev3.RouteAction {
 			weighted.Clusters = append(weighted.Clusters, &routev3.WeightedCluster_ClusterWeight{Name: c.clusterName(s.variant), Weight: wrapperspb.UInt32(s.weight)})
 			total += s.weight
 		}
-		weighted.TotalWeight = wrapperspb.UInt32(total) //nolint:staticcheck // older clients otherwise require a total of 100
+		weighted.TotalWeight = wrapperspb.UInt32(total) //nolint:staticcheck // older gRPC libraries otherwise require a total of 100
 		action.ClusterSpecifier = &routev3.RouteAction_WeightedClusters{WeightedClusters: weighted}
 	}
 	if name := c.hashHeader(); name != "" {

@@ -54,7 +54,6 @@ func checkRequest(req *donav1.CreateApiTokenRequest) error {
 	if req.Role != Admin && req.Role != Viewer && req.Role != Deployer && req.Role != Evaluator {
 		return refusal.Field("role", "must be admin, viewer, deployer or evaluator, got %s", limits.QuoteOrEmpty(req.Role))
 	}
-	// This is not a role of its own, because older hosts let an unknown role read metrics.
 	if req.ServerFlags && req.Role != Evaluator {
 		return refusal.Field("server_flags", "applies only to the evaluator role")
 	}

@@ -68,13 +68,13 @@ func (p *plan) lintAcceptList(ctx context.Context) error {
 		p.warn("rollout.accept has no effect without gate: compare or rehearse")
 	}
 	var warnings []string
-	err := p.Store.View(ctx, func(tx store.ReadTx) (err error) {
+	err := p.Store.View(ctx, func(tx store.ReadTx) error {
 		var latest statev1.Rollout
 		if err := rollouts.LoadOptional(tx, rollouts.Key(p.doc.service), &latest); err != nil {
 			return err
 		}
-		warnings, err = rollouts.AcceptWarnings(tx, &latest, p.rollout.Accept)
-		return err
+		warnings = rollouts.AcceptWarnings(&latest, p.rollout.Accept)
+		return nil
 	})
 	p.result.Warnings = append(p.result.Warnings, warnings...)
 	return err

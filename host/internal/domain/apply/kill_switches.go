@@ -14,8 +14,8 @@ import (
 )
 
 // killSwitchesKey lists the flags of an export that were disabled outside a file, so that a
-// restored one is not taken for a flag that a file may enable. It defines an anchor, because
-// older releases ignore only such x- keys.
+// restored one is not taken for a flag that a file may enable. It defines an anchor, as every
+// x- key must.
 const killSwitchesKey = "x-kill-switches"
 
 func killSwitchesCodec(names *[]string) codec { return set(names, limits.FlagsPerService, nil) }

@@ -8,7 +8,7 @@ import (
 )
 
 // observedKey records that an export's variant was serving by itself, and was not chosen by the
-// file's author. It defines an anchor, because older releases ignore only such x- keys.
+// file's author. It defines an anchor, as every x- key must.
 const observedKey = "x-observed"
 
 // observedToken is a hash, so that replacing the variant throughout a file leaves it unchanged.

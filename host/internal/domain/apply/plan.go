@@ -192,7 +192,7 @@ func (p *plan) checkPlugins(ctx context.Context, request proto.Message) error {
 }
 
 // warnAboutStoredStrategy reports a strategy that the file leaves unchanged, and that would be
-// rejected as a new one. Earlier releases accepted such settings.
+// rejected as a new one. The store may contain such settings.
 func (p *plan) warnAboutStoredStrategy(ctx context.Context, strategy *plugin) {
 	unchanged := strategy != nil && p.change("policy.strategy") == nil
 	if !unchanged || p.caller.Authorize == nil {

@@ -230,7 +230,7 @@ func call(endpoint string, version uint64, count uint32) *donav1.CallOutcome {
 	return &donav1.CallOutcome{Service: "pay", Variant: "v1", EndpointId: endpoint, Success: true, ConfigVersion: version, Count: count, UnixMs: time.Now().UnixMilli()}
 }
 
-// report sends calls as a released client of the service orders does.
+// report sends calls for the service orders, without a caller_region.
 func (c *cluster) report(name string, calls ...*donav1.CallOutcome) *donav1.StatsBatch {
 	c.t.Helper()
 	c.batches++

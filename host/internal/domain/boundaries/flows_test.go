@@ -8,8 +8,6 @@ import (
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/callers"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
-	"github.com/dodona-project/dodona/host/refusal"
-	"github.com/dodona-project/dodona/host/service"
 	"github.com/dodona-project/dodona/host/session"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -144,14 +142,15 @@ func TestStreamsThatOutliveARule(t *testing.T) {
 	outside := &donav1.OpenCalls{Service: "pay", Variant: "v1", Count: 1, Streaming: true, OutsideBoundary: true}
 	none := &donav1.OpenCalls{Service: "pay"}
 	for name, test := range map[string]struct {
-		region        *string // an SDK up to 0.8.0 states none
+		region        *string // stating it is optional
 		before, after *donav1.OpenCalls
 		want          string
 	}{
-		"released SDK":              {nil, streams, streams, "outdated orders eu-west 60s"},
-		"released SDK, new streams": {nil, none, streams, ""},
-		"current SDK":               {new("eu-west"), streams, streams, ""},
-		"current SDK cannot close":  {new("eu-west"), streams, outside, "outdated orders eu-west 60s"},
+		"no region":                 {nil, streams, streams, "outdated orders eu-west 60s"},
+		"no region, new streams":    {nil, none, streams, "outdated orders eu-west 60s"},
+		"no region, closed streams": {nil, streams, none, ""},
+		"SDK":                       {new("eu-west"), streams, streams, ""},
+		"SDK cannot close":          {new("eu-west"), streams, outside, "outdated orders eu-west 60s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, func(c *cluster) {
@@ -288,23 +287,16 @@ reconnected orders prompt 30s`)
 	})
 }
 
-func TestReportWaitsForItsSendersWatch(t *testing.T) {
+func TestReportWithoutRegionIsPlacedByItsWatch(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		c.threeInstances()
 		c.threeRegions()
 		tracker, _ := c.startHost("h2")
-		batches := map[string]*donav1.StatsBatch{}
-		for _, id := range []string{"sdk-watches", "sdk-never"} {
-			batches[id] = &donav1.StatsBatch{ReporterId: id, Sequence: 1, Calls: []*donav1.CallOutcome{call("east", c.version(), 40)}}
-			if _, _, err := c.reports.Take(c.t.Context(), service.Reporter{Service: "orders"}, batches[id]); !refusal.Is(err, refusal.Exhausted) {
-				c.t.Errorf("%s: %v", id, err)
-			}
-		}
-		tracker.Join(client("sdk-watches", "eu-west", ""), "pay", 0)
+		tracker.Join(client("watches", "eu-west", ""), "pay", 0)
 		time.Sleep(time.Second)
-		c.send(batches["sdk-watches"])
-		time.Sleep(time.Minute)
-		c.send(batches["sdk-never"])
+		for _, id := range []string{"watches", "never"} {
+			c.send(&donav1.StatsBatch{ReporterId: id, Sequence: 1, Calls: []*donav1.CallOutcome{call("east", c.version(), 40)}})
+		}
 		c.equal(c.flows(), `orders - unknown - us-east network unplaced 0/40
 orders eu-west declared eu us-east network crossing 0/40`)
 	})

@@ -249,23 +249,6 @@ func TestNothingChangesWithoutRegions(t *testing.T) {
 	})
 }
 
-// An older host takes the version from the head, and clients would reject a lower one.
-func TestHeadCatchesUpAfterTheLastRegion(t *testing.T) {
-	inCluster(t, func(c *cluster) {
-		c.threeInstances()
-		c.setRegion("eu-west", "eu")
-		_, err := c.editor.Delete(c.t.Context(), "admin", &donav1.DeleteRegionRequest{Name: "eu-west"})
-		c.must(err)
-		c.must(c.plane.PlaceEndpoints(c.t.Context()))
-		version := c.version()
-		c.view(func(tx store.ReadTx) error {
-			head, err := tx.Get("svc/pay/head")
-			c.equal(fmt.Sprint(head.Version), fmt.Sprint(version))
-			return err
-		})
-	})
-}
-
 func TestCorruptRegionsOpenNoBoundary(t *testing.T) {
 	for _, damage := range []string{"", "\xff\xff"} {
 		inCluster(t, func(c *cluster) {

@@ -55,7 +55,7 @@ func TestAlarmStaysUntilSomethingCanServe(t *testing.T) {
 	}
 }
 
-// Earlier releases left an expired outage in the store.
+// The store may contain an expired outage.
 func TestStoredOutageWithoutAlarmExpires(t *testing.T) {
 	twoHostsServing(t, func() []*statev1.EndpointState { return nil }, func(t *testing.T, a, _ *Tracker) {
 		last := time.Now().Add(-time.Hour).Unix()

@@ -7,7 +7,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/classify"
-	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -57,7 +56,6 @@ func StartBake(record *statev1.BakeCalls, settings *donav1.BakeSettings, r *stat
 	record.Evidence = &statev1.BakeEvidence{
 		Settings: settings, Spec: r.GetSpec(), Usual: usual, Unused: slices.Clone(usual),
 		UsualUnknown: unsampled || !record.Enabled || wall.Unix() < record.CompleteUnix,
-		Comparison:   comparison.NewRecorder(settings.Accepted).ComparisonState,
 	}
 }
 

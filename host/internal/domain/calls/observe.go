@@ -94,7 +94,7 @@ func (b *Batch) observe(w *statev1.Window, calls []*donav1.CallOutcome) {
 			o := &statev1.Observation{
 				Second: now, Client: classify.Client(sample),
 				Route: classify.Hash(sample.GetRoute()), Symptom: storedSymptom(b.statuses.symptom(call), sample),
-				LatencyMs: uint32(min(call.GetLatencyUs()/1000, math.MaxUint32)), Compared: sample.GetBasisPoints() > 0 && !sample.GetTrial(),
+				LatencyMs: uint32(min(call.GetLatencyUs()/1000, math.MaxUint32)), Compared: sample.GetBasisPoints() > 0,
 				Accepted: b.isAccepted(call), ShowsAccess: showsAccess(sample),
 			}
 			sampled = append(sampled, o)

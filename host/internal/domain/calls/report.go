@@ -10,6 +10,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/state/oldrecords"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
@@ -122,6 +123,5 @@ func countOf(call *donav1.CallOutcome) uint64 { return uint64(max(call.GetCount(
 
 // Keys lists the records of a service that have no index, for its deletion.
 func Keys(service string) []string {
-	trial := "trial/" + service // of hosts up to 0.6.0
-	return []string{countsKey(service), OpenKey(service), trial, BakeKey(service), outcomesKey(service), servedKey(service)}
+	return append(oldrecords.Keys(service), countsKey(service), OpenKey(service), BakeKey(service), outcomesKey(service), servedKey(service))
 }

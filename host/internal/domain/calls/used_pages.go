@@ -27,8 +27,8 @@ func pageOf(o judge.Outcome) *statev1.UsedPage {
 	return &statev1.UsedPage{Route: classify.Hash(o.Sample.GetRoute()), Query: classify.SampleQuery(o.Sample), Write: o.IsWrite(), Anonymous: o.Sample.GetAnonymousRead()}
 }
 
-// withoutPage removes the pages that a success shows to work. Older callers and hosts have recorded
-// them without their handlers.
+// withoutPage removes the pages that a success shows to work. A page may have been recorded
+// without its handler, which callers need not report.
 func withoutPage(pages []*statev1.UsedPage, o judge.Outcome) []*statev1.UsedPage {
 	page, anyHandler := pageOf(o), pageOf(o)
 	anyHandler.Query = o.Sample.GetQuery()

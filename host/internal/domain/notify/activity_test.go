@@ -105,7 +105,6 @@ func TestActivityNeitherDisplacesNorDelaysARollback(t *testing.T) {
 			w.changeFlags(n, service.FlagEdit{Action: "create", After: &donav1.FlagRule{Flag: "dark"}})
 		}
 		w.rollBack(n, "web-new")
-		// The main queue is the only one that a released host reads.
 		if main, activity := len(w.queued(mainQueue)), len(w.queued(activityQueue)); main != 2 || activity != keptEvents {
 			w.Errorf("the queues have %d and %d events, want 2 and %d", main, activity, keptEvents)
 		}

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,7 +17,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/backoff"
-	"github.com/dodona-project/dodona/internal/oldtext"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -30,10 +30,21 @@ const (
 	maxPerSource = 100
 )
 
-// fingerprint is the key under which an alarm is first stored. Hosts up to 0.8.0 look for it there.
+var (
+	// alarmSubject finds what an alarm is about, which its text names first.
+	alarmSubject = regexp.MustCompile(`^(?:checks of )?(?:service|snapshot of|pool|upstream|routing|receiver|host) [\w.-]+`)
+	// certificateSubject is all that stays the same in such an alarm. A CA's reason names its tokens.
+	certificateSubject = regexp.MustCompile(`^service \S+: the certificate of \S+`)
+	// quantity matches counts, sizes, times and addresses, which change while an alarm lasts.
+	quantity = regexp.MustCompile(`[ (\[]\d\S*`)
+)
+
+// fingerprint is the key under which an alarm is first stored, and the identity of one without an ID.
+// It consists of the alarm's subject and its text without quantities. If it changed, the hosts would
+// announce the stored alarms again.
 func fingerprint(source, text string) string {
-	subject, rest := oldtext.AlarmIdentity(text)
-	return digest(source, subject, rest)
+	rest := cmp.Or(certificateSubject.FindString(text), quantity.ReplaceAllString(text, ""))
+	return digest(source, alarmSubject.FindString(text), rest)
 }
 
 // identityOf stays the same while an alarm lasts.
@@ -122,7 +133,7 @@ func (n *Notifier) syncAlarms(tx store.Tx, active poll, resolve bool) error {
 	next := &statev1.AnnouncedAlarms{Alarms: alarms{}, Notices: unexpiredNotices(record.Notices, tx.Now())}
 	for _, key := range slices.Sorted(maps.Keys(record.Alarms)) {
 		a := record.Alarms[key]
-		if found := active.alarms[key]; found != nil { // an older host may have stored it
+		if found := active.alarms[key]; found != nil { // it may have been stored without its ID
 			a.Identity, a.Service = found.Identity, found.Service
 		}
 		if active.seen[key] || active.seen[a.Identity] {
@@ -156,9 +167,6 @@ func (n *Notifier) alarmEvent(change, key string, a *statev1.AnnouncedAlarm) *ev
 	id := fmt.Sprintf("a%s-%d", key, a.RaisedMs)
 	e := &event{ID: id + "-" + change, AlarmID: id, Type: "alarm." + change, Source: a.Source, Reason: a.Text, Actor: "host:" + n.o.HostID}
 	e.Service = a.Service
-	if a.Identity == "" { // an older host has stored it
-		e.Service = oldtext.AlarmService(a.Text)
-	}
 	e.Summary = fmt.Sprintf("%s: %s alarm %s", cmp.Or(e.Service, "Dodona"), a.Source, change)
 	if a.Headline != "" {
 		e.Summary += ": " + a.Headline

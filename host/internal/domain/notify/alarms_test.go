@@ -34,11 +34,11 @@ func TestAlarmKeepsItsIdentityWhateverItsText(t *testing.T) {
 	})
 }
 
-func TestAlarmsAreSharedWithOlderHosts(t *testing.T) {
+func TestAlarmsInOldRecords(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const text = "checks of service web: 3 of 4 started failing"
 		now := time.Now().UnixMilli()
-		continuing := digest("check", "checks of service web", "checks of service web: of started failing") // as 0.8.0 computes it
+		continuing := digest("check", "checks of service web", "checks of service web: of started failing") // as it is stored
 		stored := &statev1.AnnouncedAlarms{Alarms: alarms{
 			continuing: {Source: "check", Text: text, RaisedMs: now, SeenMs: now},
 			"ended":    {Source: "outage", Text: "service shop: all requests fail", RaisedMs: now, SeenMs: now},
@@ -57,7 +57,7 @@ func TestAlarmsAreSharedWithOlderHosts(t *testing.T) {
 			return err
 		}))
 		if stored.Alarms[continuing] == nil {
-			w.Errorf("an older host would announce the alarm again: %v", stored)
+			w.Errorf("the key has changed, so a host of the previous release would announce the alarm again: %v", stored)
 		}
 	})
 }

@@ -79,7 +79,6 @@ func TestTemplateGetsTheSummary(t *testing.T) {
 	}
 }
 
-// Hosts up to 0.8.0 accept such a template, and deliver every event.
 func TestTemplateThatFailsOnTheReleaseStillDelivers(t *testing.T) {
 	inWorld(t, func(w *world) {
 		n, _ := w.host("a", false)

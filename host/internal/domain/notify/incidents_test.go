@@ -137,7 +137,7 @@ func TestFailoverAlarmHasTheSummaryForItsOwnRollout(t *testing.T) {
 	report := &donav1.ReleaseSummary_Action{Kind: donav1.ReleaseSummary_Action_KIND_REPORT, Command: "dona rollout report shop --variant v2"}
 	dead := &donav1.ReleaseSummary{Level: donav1.ReleaseSummary_LEVEL_WARNING, Actions: []*donav1.ReleaseSummary_Action{goBack, report}}
 	n := &Notifier{Releases: &releases{status: &donav1.RolloutStatus{Id: "r1", Summary: dead}}}
-	failover := &statev1.AnnouncedAlarm{Source: "last_resort", Text: "service shop: traffic has failed over to v1"}
+	failover := &statev1.AnnouncedAlarm{Source: "last_resort", Service: "shop", Text: "service shop: traffic has failed over to v1"}
 
 	release := n.raisedEvent(nil, "key", failover, nil).Release
 	if release == nil || release.Actions[0].Command != goBack.Command || release.Actions[1].Command != report.Command {

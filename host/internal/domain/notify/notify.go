@@ -32,7 +32,7 @@ const (
 )
 
 // A queue is the prefix of the keys of one event log. Activity has its own, so that it cannot
-// delay or displace a rollback or an alarm, and so that older hosts never read it.
+// delay or displace a rollback or an alarm.
 type queue string
 
 const (

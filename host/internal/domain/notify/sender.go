@@ -107,7 +107,7 @@ func (s *sender) advance(tx store.Tx, lease cluster.Lease, to store.LogEntry) er
 }
 
 // body returns false if it has dropped the event. If a template fails on the release, it gets the event
-// without one: hosts up to 0.8.0 never ran that part, so the file has worked until the upgrade.
+// without one, so that a mistake in that part of it loses no notification.
 func (s *sender) body(e event, payload []byte) (body []byte, ok bool) {
 	body, err := s.to.body(&e, payload)
 	if err == nil {

@@ -29,12 +29,12 @@ var alarmTitles = map[string]string{
 	"snapshot":        "a snapshot is incomplete",
 	"store":           "the store needs attention",
 	"supply":          "a proxy list needs attention",
+	"version":         "a program runs an unsupported version",
 }
 
 const outageSource = "outage"
 
-// setTitle gives an event its human-readable title, unless it has one. An event that a host up to
-// 0.8.0 has queued has none.
+// setTitle gives an event its human-readable title, unless it has one.
 func (e *event) setTitle() {
 	switch {
 	case e.Title != "":

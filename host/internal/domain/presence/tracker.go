@@ -1,5 +1,5 @@
 // Package presence records where each caller is: the region that it declares in its watches, and
-// its address. Released clients do not repeat that in their reports, which may go to another host.
+// its address. Clients need not repeat that in their reports, which may go to another host.
 // It also audits the callers that lose contact or report nothing, as gaps in the record of calls.
 //
 // Package api feeds the [Tracker]. Package reports looks callers up, and package boundaries lists

@@ -38,11 +38,8 @@ type clocks struct {
 type clock struct {
 	offset   int64 // to add to its timestamps
 	sequence uint64
-	first    time.Time // when it was first heard
 	seen     time.Time
 	run      lagRun
-
-	streaming map[string]int64 // by service, since when it has had streams open without a break
 }
 
 // lagRun describes the latest consecutive batches whose lag contradicts the offset.
@@ -65,7 +62,7 @@ func (cs *clocks) offset(reporter string, b *donav1.StatsBatch, wall time.Time) 
 	defer cs.mu.Unlock()
 	c := cs.byReporter[reporter]
 	if c == nil {
-		c = &clock{first: time.Now()}
+		c = &clock{}
 		if stated {
 			c.setOffset(lag)
 		}
@@ -82,14 +79,6 @@ func (cs *clocks) offset(reporter string, b *donav1.StatsBatch, wall time.Time) 
 		c.observe(lag, now, stated, retry)
 	}
 	return c.offset
-}
-
-// isNew reports whether a reporter was first heard within d.
-func (cs *clocks) isNew(reporter string, d time.Duration) bool {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	c := cs.byReporter[reporter]
-	return c != nil && time.Since(c.first) < d
 }
 
 // add starts to track a reporter, unless it has no ID or there are too many.

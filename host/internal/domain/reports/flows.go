@@ -5,15 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/presence"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/state/regions"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/internal/residency"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -129,24 +126,6 @@ func (t *reportTx) countFlows(r *report) error {
 		}
 		return nil
 	})
-}
-
-// watchPatience covers the longest wait of a client before it opens its watch again.
-const watchPatience = 45 * time.Second
-
-var errAwaitsWatch = refusal.New(refusal.Exhausted, "the region of this caller is not known until it watches a service; retry the same batch")
-
-// awaitsWatch reports whether a report should be sent again once its sender's region is known. An
-// SDK up to 0.8.0 states its region only in its watches, and one that has started from its disk
-// cache during an outage may report first. Other clients might not retry.
-func (t *reportTx) awaitsWatch(r *report) (bool, error) {
-	unplacedSDK := r.origin == nil && strings.HasPrefix(r.id, "sdk-")
-	if !t.regions.Defined() || !unplacedSDK {
-		return false, nil
-	}
-	hasCalls := slices.ContainsFunc(r.items, func(items *serviceItems) bool { return len(items.flows()) > 0 })
-	_, found, err := presence.Lookup(t.tx, r.by.Name(r.id))
-	return hasCalls && !found && t.clocks.isNew(r.by.Name(r.id), watchPatience), err
 }
 
 func (t *reportTx) placeReporter(r *report) (regions.Place, error) {

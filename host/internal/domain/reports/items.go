@@ -125,7 +125,7 @@ func splitBatch(b *donav1.StatsBatch, wall time.Time) (all []*serviceItems) {
 		}
 	}
 	for _, r := range b.Rehearsals { // likewise
-		if max(len(r.GetPages()), len(r.GetOpinions()), len(r.GetFallbackOpinions())) <= maxRehearsalItems {
+		if max(len(r.GetPages()), len(r.GetOpinions())) <= maxRehearsalItems {
 			selectService(r.GetService())
 			s.rehearsal = r
 		}

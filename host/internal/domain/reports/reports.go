@@ -214,7 +214,7 @@ type report struct {
 	durability store.Durability
 	origin     *presence.Origin // nil = not known yet
 
-	knowsBoundaries bool   // its sender is newer than 0.8.0
+	knowsBoundaries bool   // its sender states its region, and marks streams outside its boundary
 	dropped         uint64 // items that its sender has dropped
 
 	result reportResult

@@ -10,8 +10,8 @@ import (
 )
 
 // countOldStreams records a gap while a caller has streams that may have outlived the rule that
-// allowed them. A current SDK says so. One up to 0.8.0 does not say where its streams go, so all
-// that have been open since before the latest rule are in doubt.
+// allowed them. The SDK reports that. A caller that sends no caller_region does not report where its
+// streams go, so all of them are in doubt.
 func (t *reportTx) countOldStreams(r *report, s *reportedService, items *serviceItems, caller regions.Place) error {
 	restricted := s != nil && caller.Boundary != "" && !s.Rule.GetPolicy().GetCrossBoundary()
 	if !restricted || len(items.open) == 0 {
@@ -20,8 +20,7 @@ func (t *reportTx) countOldStreams(r *report, s *reportedService, items *service
 	ruleMS := max(t.regions.ChangedMS(), s.Rule.GetRuleMs())
 	inDoubt := slices.ContainsFunc(items.open, (*donav1.OpenCalls).GetOutsideBoundary)
 	if !r.knowsBoundaries {
-		since := t.clocks.streamingSince(r.by.Name(r.id), items.service)
-		inDoubt = since != 0 && since < ruleMS+residency.DeliverySeconds*1000
+		inDoubt = slices.ContainsFunc(items.open, (*donav1.OpenCalls).GetStreaming)
 	}
 	if !inDoubt {
 		return nil
@@ -33,33 +32,4 @@ func (t *reportTx) countOldStreams(r *report, s *reportedService, items *service
 		})
 		return nil
 	})
-}
-
-// noteStreams records whether a reporter has streams open to a service.
-func (cs *clocks) noteStreams(reporter string, items *serviceItems, nowMS int64) {
-	if len(items.open) == 0 {
-		return
-	}
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	c := cs.byReporter[reporter]
-	switch {
-	case c == nil:
-	case !slices.ContainsFunc(items.open, (*donav1.OpenCalls).GetStreaming):
-		delete(c.streaming, items.service)
-	case c.streaming == nil:
-		c.streaming = map[string]int64{items.service: nowMS}
-	case c.streaming[items.service] == 0:
-		c.streaming[items.service] = nowMS
-	}
-}
-
-// streamingSince returns since when a reporter has had streams open to a service, or 0.
-func (cs *clocks) streamingSince(reporter, service string) int64 {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if c := cs.byReporter[reporter]; c != nil {
-		return c.streaming[service]
-	}
-	return 0
 }

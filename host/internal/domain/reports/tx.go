@@ -115,10 +115,6 @@ func fenceKey(reporter string) string { return "fence/" + reporter } // of host/
 
 func (t *reportTx) count(r *report) error {
 	r.result = reportResult{}
-	if waits, err := t.awaitsWatch(r); err != nil || waits {
-		r.result.err = errAwaitsWatch
-		return err
-	}
 	fence, err := session.Fence(t.tx, r.by.Name(r.id), r.sequence, r.digest)
 	switch {
 	case refusal.Is(err, refusal.Aborted), refusal.Is(err, refusal.AlreadyExists), errors.Is(err, store.ErrDamaged):
@@ -213,7 +209,6 @@ func (t *reportTx) countItems(r *report, s *reportedService, items *serviceItems
 			return err
 		}
 	}
-	t.clocks.noteStreams(r.by.Name(r.id), items, t.tx.Now().UnixMilli())
 	if t.rollouts != nil && len(items.open) > 0 && counted {
 		if err := t.rollouts.ReportOpen(t.tx, items.service, r.by.Name(r.id), items.open); errors.Is(err, store.ErrDamaged) {
 			r.result.dropped += uint32(len(items.open))

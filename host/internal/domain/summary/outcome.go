@@ -98,7 +98,7 @@ func comparedRequests(a comparison.Assessment) string {
 	return text
 }
 
-// stableFailures puts the canary's failures in proportion. It is empty without any, or if an older host has counted them.
+// stableFailures puts the canary's failures in proportion. It is empty without any, or without stable's counts.
 func (in *Input) stableFailures(a comparison.Assessment) string {
 	if a.Failed == 0 || a.StableRequests == 0 {
 		return ""

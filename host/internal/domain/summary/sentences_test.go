@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
+	"github.com/dodona-project/dodona/internal/sentencetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -18,13 +18,13 @@ func levelAndActions(s *donav1.ReleaseSummary) string {
 }
 
 func TestSentencesChangeNoLevelOrAction(t *testing.T) {
-	for seed := range 8 * oldtexttest.Seeds {
+	for seed := range 8 * sentencetest.Seeds {
 		in := randomRelease(rand.New(rand.NewPCG(seed, 0)))
 		want := levelAndActions(Of(in))
-		in.Rollout, in.Status, in.History = oldtexttest.Scrambled(in.Rollout, seed), oldtexttest.Scrambled(in.Status, seed), oldtexttest.Scrambled(in.History, seed)
+		in.Rollout, in.Status, in.History = sentencetest.Scrambled(in.Rollout, seed), sentencetest.Scrambled(in.Status, seed), sentencetest.Scrambled(in.History, seed)
 		for i, c := range in.History.GetSuspicions().GetConcerns() {
 			if c.Subject != "" { // a route, an error or a check
-				c.Subject = fmt.Sprint(oldtexttest.Text(seed), i)
+				c.Subject = fmt.Sprint(sentencetest.Text(seed), i)
 			}
 		}
 		if got := levelAndActions(Of(in)); got != want {

@@ -94,7 +94,7 @@ func (in *Input) findings() []*finding {
 	return applicable(
 		in.deferredWithdrawal, in.undoneRollback, in.noInstance,
 		in.recentCrashes, in.failingSuccessor, in.worseRoutes, in.breachedChecks, in.earlierCrashes, in.outage,
-		in.restoreBlocker, in.unknownWarning, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease,
+		in.restoreBlocker, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease,
 		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedCrashes, in.endedFailures,
 		in.awaitedBoundary, in.boundaryOnStandby, in.progress,
 	)

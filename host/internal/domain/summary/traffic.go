@@ -372,15 +372,6 @@ func (in *Input) uncaughtErrors() *finding {
 	return f
 }
 
-// unknownWarning passes on what a host of an earlier release has recorded.
-func (in *Input) unknownWarning() *finding {
-	texts := slices.DeleteFunc(in.warnings(), func(text string) bool { return text == in.History.GetBakeRollback().GetAlarm() })
-	if len(texts) == 0 || len(in.History.GetSuspicions().GetConcerns()) > 0 {
-		return nil
-	}
-	return in.fromText(texts[0])
-}
-
 // fromText describes an alarm of which only the text is known.
 func (in *Input) fromText(text string) *finding {
 	headline := firstClause(text)

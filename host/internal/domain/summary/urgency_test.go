@@ -81,7 +81,7 @@ func TestHeadlineNamesTheSymptomOfASuccessor(t *testing.T) {
 		{"", "", "v2 is failing requests"},
 		{"slow responses in 9 of 10 requests", "slow", "v2 is slow"},
 		{"denied responses in 9 of 10 requests", "denied", "requests are denied on v2"},
-		{"slow responses in 9 of 10 requests", "", "requests respond differently on v2"}, // as an older host has recorded it
+		{"slow responses in 9 of 10 requests", "", "requests respond differently on v2"}, // the name of the symptom is unknown
 	} {
 		in := release(promoted, "")
 		in.Replaced = &statev1.VariantRecord{Variant: "v1", FailingSuccessor: "v2", FailingSymptom: c.symptom, FailingSymptomName: c.name}

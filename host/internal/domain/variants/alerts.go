@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/dodona-project/dodona/internal/oldtext"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -23,13 +22,10 @@ var alertKinds = map[statev1.Concern_Kind]donav1.Alert_Kind{
 func Suspected(h *statev1.VariantHistory) (alerts []*donav1.Alert) {
 	concerns, undone := h.GetSuspicions().GetConcerns(), h.GetBakeRollback()
 	for _, text := range h.GetSuspicions().GetWarnings() {
-		switch at := slices.IndexFunc(concerns, func(c *statev1.Concern) bool { return c.Warning == text }); {
-		case at >= 0:
+		if at := slices.IndexFunc(concerns, func(c *statev1.Concern) bool { return c.Warning == text }); at >= 0 {
 			alerts = append(alerts, alertOf(concerns[at]))
-		case text == undone.GetAlarm():
+		} else { // the only warning without a concern
 			alerts = append(alerts, &donav1.Alert{Kind: donav1.Alert_KIND_ROLLBACK_UNDONE, Text: text, Variant: undone.GetRejected()})
-		default: // hosts up to 0.7.0 store no concerns
-			alerts = append(alerts, oldtext.Warning(text))
 		}
 	}
 	return alerts
@@ -37,9 +33,6 @@ func Suspected(h *statev1.VariantHistory) (alerts []*donav1.Alert) {
 
 func alertOf(c *statev1.Concern) *donav1.Alert {
 	alert := &donav1.Alert{Kind: cmp.Or(alertKinds[c.Kind], donav1.Alert_KIND_OTHER), Text: c.Warning, Variant: c.Variant, GoBack: c.GetGoBack()}
-	if c.GoBack == nil {
-		alert.GoBack = oldtext.Warning(c.Warning).GoBack
-	}
 	if !c.Shared {
 		alert.Difference = c.Difference
 	}

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
+	"github.com/dodona-project/dodona/internal/sentencetest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -25,14 +25,12 @@ func TestAlertsComeFromTheStoredFacts(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
-	expect("stored by 0.7.0", &statev1.Suspicions{Warnings: []string{warning}}, "v1")
-	expect("stored by 0.8.0", &statev1.Suspicions{Warnings: []string{warning}, Concerns: concern(nil)}, "v1")
 	for want, goBack := range map[string]*string{"v1": new("v1"), "": nil} {
 		current := suspicions{&statev1.Suspicions{}}
 		current.add(concern(goBack)...)
 		expect("current", current.Suspicions, want)
-		for seed := range oldtexttest.Seeds {
-			expect("with other sentences", oldtexttest.Scrambled(current.Suspicions, seed), want)
+		for seed := range sentencetest.Seeds {
+			expect("with other sentences", sentencetest.Scrambled(current.Suspicions, seed), want)
 		}
 	}
 }

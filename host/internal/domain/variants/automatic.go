@@ -137,9 +137,7 @@ func (m *Manager) planAutomatic(tx store.ReadTx, l *lineup, v *statev1.VariantRe
 	if err != nil {
 		return block("the workload's rollout settings were rejected: %v", err)
 	}
-	if err := mergeCappedSteps(tx, req, update.GetShareLimit()); err != nil {
-		return nil, err
-	}
+	mergeCappedSteps(req, update.GetShareLimit())
 	if v.Rolling && req.GetBakeSeconds() > 0 {
 		return block("bake %s", bakes.NoOldVersion)
 	}

@@ -25,7 +25,6 @@ func (m *Manager) followBake(tx store.Tx, l *lineup) (*statev1.BakeCalls, error)
 	if err != nil || l.Bake == nil {
 		return record, err
 	}
-	l.Bake.Turn = ""
 	settings := l.Bake.Settings
 	switch stable := l.stableVariant(); stable {
 	case settings.GetVariant():

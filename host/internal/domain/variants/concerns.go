@@ -21,7 +21,7 @@ import (
 
 func (s suspicions) add(concerns ...*statev1.Concern) {
 	for _, c := range concerns {
-		c.GoBack = new(c.GetGoBack()) // only an older host leaves it unset
+		c.GoBack = new(c.GetGoBack()) // otherwise package oldrecords would search the warning for it
 		s.Concerns = append(s.Concerns, c)
 		s.Warnings = append(s.Warnings, c.Warning)
 	}
@@ -123,8 +123,6 @@ func (r release) obstacleFor(f judge.Finding) string {
 		return "that requires the bake setting"
 	case !r.mayAct(f):
 		return cmp.Or(r.predecessor, r.controlOf(f)) + " has stopped"
-	case r.needsNewerCaller(f):
-		return "the proxy or SDK is too old"
 	case f.Level < judge.Corroborated && f.Clients == 1:
 		return "one user is no proof"
 	}
@@ -139,9 +137,6 @@ func (r release) describeWarning(service string, f judge.Finding, c *statev1.Con
 	}
 	if f.IsPrivate() {
 		warning += "; the proxy's log has the path for this hash"
-	}
-	if r.needsNewerCaller(f) {
-		warning += "; no test can run, because the proxy or SDK is too old; upgrade it to 0.7.0 or later"
 	}
 	if c.Shared {
 		return warning + "; it fails on " + c.Control + " too, so the cause is probably not this release"

@@ -15,7 +15,7 @@ func (m *Manager) RecordedPromotion(tx store.ReadTx, service string) (string, er
 		return "", nil
 	}
 	h, err := m.Records.VariantHistory(tx, service)
-	if err != nil || !(history{h}).keepsWayBack(h.RecordedPromotion) { // an older host does not end the recording
+	if err != nil || !(history{h}).keepsWayBack(h.RecordedPromotion) {
 		return "", err
 	}
 	return h.RecordedPromotion.RolloutId, nil

@@ -102,23 +102,6 @@ func (s suspicions) coverUntried(r release, worked []uint32) {
 	}
 }
 
-// runsTrial reports whether callers up to 0.6.0 can test a finding, by sending a share of all reads to the
-// old version.
-func (r release) runsTrial(f judge.Finding) bool {
-	serverErrors := f.Symptom == classify.Failure && f.HasReads()
-	return serverErrors && f.OlderCallers && r.phase != inSteps
-}
-
-// lacksTester reports whether none of the callers that have reported a finding can test it.
-func (r release) lacksTester(f judge.Finding) bool { return f.OnlyOlderCallers && !r.runsTrial(f) }
-
-// needsNewerCaller excludes gRPC methods and declared routes, which no version of the SDK tests.
-func (r release) needsNewerCaller(f judge.Finding) bool {
-	isHTTP := strings.Contains(f.Name, " /")
-	wouldTest := r.mayAct(f) && !f.TestUntil.IsZero()
-	return isHTTP && wouldTest && r.lacksTester(f)
-}
-
 // keep lets a release's earlier variants run until its deadline.
 func (s suspicions) keep(r release, now time.Time) {
 	if now.Before(r.deadline) {
@@ -156,7 +139,7 @@ func (s suspicions) warn(service string, r release, findings []judge.Finding, no
 
 // testOf returns the test that callers should run now, without its variants, or nil.
 func (r release) testOf(f judge.Finding, wall time.Time) *donav1.RouteTest {
-	if !r.mayAct(f) || r.lacksTester(f) {
+	if !r.mayAct(f) || f.NoCallerTests {
 		return nil
 	}
 	return f.Test(wall, r.phase != inSteps)
@@ -173,12 +156,8 @@ func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
 		t.Variant, t.ReadVariant, t.WriteVariant = r.Variant, r.reads, r.writes
 		t.Accepted = r.accepted
 		s.Watch.Tests = append(s.Watch.Tests, t)
-		if f.Symptom != classify.Failure {
-			continue
-		}
-		t.Statuses = limits.HTTPStatuses(r.Spec.GetFailureStatuses())
-		if r.runsTrial(f) {
-			s.TrialVariant = r.reads
+		if f.Symptom == classify.Failure {
+			t.Statuses = limits.HTTPStatuses(r.Spec.GetFailureStatuses())
 		}
 	}
 	// A new order would be a new snapshot.
@@ -189,9 +168,6 @@ func (s suspicions) test(r release, findings []judge.Finding, wall time.Time) {
 		return
 	}
 	notice := describeTest(s.Watch.Tests[before])
-	if s.TrialVariant == r.reads {
-		notice += "; callers up to 0.6.0 send a tenth of all reads there instead"
-	}
 	s.add(&statev1.Concern{Kind: statev1.Concern_KIND_TEST, Variant: r.Variant, Warning: notice})
 }
 

@@ -47,7 +47,7 @@ func (m *Manager) Watch(tx store.Tx, service string, durability store.Durability
 func (m *Manager) watchSuccessors(tx store.ReadTx, l *lineup, standby *statev1.VariantRecord) error {
 	wasFailing, wasSymptom := standby.FailingSuccessor, standby.FailingSymptom
 	wasNamed := standby.FailingSymptomName
-	standby.FailingSuccessor, standby.FailingSymptom, standby.FailingSymptomName, standby.FailuresAccepted = "", "", "", false
+	standby.FailingSuccessor, standby.FailingSymptom, standby.FailingSymptomName = "", "", ""
 	for _, name := range l.successors(standby.Variant) {
 		if l.stage(name) != lifecycle.Serving || l.forcedOut(standby.Variant) {
 			continue
@@ -115,7 +115,7 @@ func (l *lineup) accepted(tx store.ReadTx, variant string) ([]string, error) {
 // of a restore.
 func (l *lineup) alarm() (alarm string, standby *statev1.VariantRecord) {
 	for _, v := range slices.Backward(l.Variants) {
-		failing := v.Stage == retiring && v.FailingSuccessor != "" && !v.FailuresAccepted
+		failing := v.Stage == retiring && v.FailingSuccessor != ""
 		blockedByRestore := v.Stage == waiting && v.Blocker != "" && v.Blocker == l.restoreBlocker(v)
 		switch {
 		case failing && l.eligible[v.Variant] == 0:

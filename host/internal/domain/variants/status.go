@@ -12,7 +12,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/oldtext"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
@@ -47,7 +46,7 @@ func (l *lineup) mayBeAnotherBuild(e *statev1.EndpointState) bool {
 	restarted := slices.ContainsFunc(l.crashes.GetCrashes(), func(c *statev1.Crash) bool {
 		return c.EndpointId == e.Endpoint.Id && c.AtMs > replacedMS && !e.Failed
 	})
-	if served == nil { // replaced by a host up to 0.3.0
+	if served == nil { // its processes were not recorded
 		return restarted || e.RegisteredMs > replacedMS
 	}
 	return restarted || !processes.Contains(served, e)
@@ -69,7 +68,7 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 	}
 	st := &donav1.VariantStatus{
 		Service: service, Variant: variant, Automatic: l.template.GetAuto(), Cause: donav1.VariantStatus_CAUSE_OTHER,
-		Outcome: cmp.Or(v.GetOutcome(), outcomeOf[r.GetState()]), // an older host records only the rollout
+		Outcome: cmp.Or(v.GetOutcome(), outcomeOf[r.GetState()]), // a variant may have a rollout but no record
 	}
 	if err == nil && r.GetId() != "" {
 		st.Rollout, err = m.Rollouts.StatusOf(tx, service, r)
@@ -132,13 +131,10 @@ func (m *Manager) Status(tx store.ReadTx, service, variant string) (*donav1.Vari
 
 // wasWithdrawn reads the variant's record once its rollout is no longer kept. Both may be nil.
 func wasWithdrawn(v *statev1.VariantRecord, r *donav1.RolloutStatus) bool {
-	switch {
-	case r != nil:
+	if r != nil {
 		return r.Cause == donav1.RolloutStatus_CAUSE_WITHDRAWN
-	case v.GetCause() == donav1.VariantStatus_CAUSE_UNSPECIFIED:
-		return oldtext.IsWithdrawal(v.GetReason())
 	}
-	return v.Cause == donav1.VariantStatus_CAUSE_WITHDRAWN
+	return v.GetCause() == donav1.VariantStatus_CAUSE_WITHDRAWN
 }
 
 func (l *lineup) describeWaiting(v *statev1.VariantRecord, st *donav1.VariantStatus) {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
-	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
@@ -125,15 +124,10 @@ func (h history) noteUpdate(req *donav1.SyncVariantsRequest) {
 
 // mergeCappedSteps ends the default steps at the canary's share of the pods, because the later ones
 // would only repeat it. Chosen steps stay, as do those on which an approval or a check depends.
-func mergeCappedSteps(tx store.ReadTx, req *donav1.StartRolloutRequest, limit uint32) error {
-	if limit == 0 || !verdict.PlanOf(req).DefaultPace() || verdict.DecidesWithoutTraffic(req) {
-		return nil
-	}
-	old, err := cluster.RunsRelease(tx, "0.0", "0.1", "0.2", "0.3") // such a host would run all steps
-	if !old {
+func mergeCappedSteps(req *donav1.StartRolloutRequest, limit uint32) {
+	if limit != 0 && verdict.PlanOf(req).DefaultPace() && !verdict.DecidesWithoutTraffic(req) {
 		req.ShareLimit = limit
 	}
-	return err
 }
 
 // noteSynced makes the request's variants the newest, and cancels the rollouts that earlier

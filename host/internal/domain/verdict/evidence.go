@@ -113,7 +113,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 		c = c.waitingFor("no difference so far: %d of %d requests and %d of %d clients compared",
 			min(a.Compared, wantedRequests), wantedRequests, min(a.ComparedClients, wantedClients), wantedClients)
 	case !expired && in.unsampledUndecided():
-		c = c.waitingFor("no difference so far in %d requests; older callers and xDS clients report fewer details, so more are required", a.Compared)
+		c = c.waitingFor("no difference so far in %d requests; xDS clients and some other callers report fewer details, so more are required", a.Compared)
 	case lacking > 0:
 		c = c.waitingFor("no difference so far: %s must serve %d more requests", in.Plan.Canary, lacking)
 	default:

@@ -77,7 +77,7 @@ func (in *Input) routes() (c Check, applies bool) {
 		return c.with(Pass, "%d of %d routes pass so far", len(declared)-len(undecided), len(declared)), len(declared) > 0
 	}
 	if len(in.Traffic.Routes) == 0 && in.Counts.Total > 0 {
-		undecided = append(undecided, "xDS clients, and SDKs and proxies up to 0.2.0, report no routes")
+		undecided = append(undecided, "xDS clients report no routes")
 	}
 	return c.with(Missing, "%s", strings.Join(undecided, "; ")), true
 }

@@ -393,10 +393,10 @@ func TestCompareRules(t *testing.T) {
 				compared(20, time.Minute)(in)
 				in.Fleet.InheritedWait = true
 			}, Pass, ""},
-			{"few from older callers", "step_seconds:5", unsampled(0, 100, time.Minute), Missing, "older callers"},
-			{"enough from older callers", "step_seconds:5", unsampled(0, 130, time.Minute), Pass, ""},
-			{"older callers with failures", "step_seconds:5", unsampled(6, 130, time.Minute), Missing, "older callers"},
-			{"older callers on a quiet service", "step_seconds:5", unsampled(0, 20, 11*time.Minute), Pass, ""},
+			{"few from callers without samples", "step_seconds:5", unsampled(0, 100, time.Minute), Missing, "report fewer details"},
+			{"enough from callers without samples", "step_seconds:5", unsampled(0, 130, time.Minute), Pass, ""},
+			{"callers without samples with failures", "step_seconds:5", unsampled(6, 130, time.Minute), Missing, "report fewer details"},
+			{"callers without samples on a quiet service", "step_seconds:5", unsampled(0, 20, 11*time.Minute), Pass, ""},
 			{"a symptom that continued without the canary", "", sharedFault(&statev1.CanaryPause{Unrelated: []string{"not-found"}}), Pass, ""},
 			{"below the minimum", "", compared(19, 11*time.Minute), Missing, "too little traffic"},
 			{"no traffic", "", compared(0, time.Minute), Missing, "no caller reports requests"},

@@ -81,7 +81,7 @@ func TestSharedFaults(t *testing.T) {
 		"a small increase":     {func(in *Input) { in.Usual = usualWith(classify.NotFound, 21) }, false, false},
 		"it was usual":         {func(in *Input) { in.Usual = usualWith(classify.NotFound, 30) }, false, false},
 		"no calls before":      {func(in *Input) { in.Usual = nil }, false, false},
-		"only an older host's": {func(in *Input) { in.Usual = calls(0, 1000) }, false, false},
+		"only unsampled calls": {func(in *Input) { in.Usual = calls(0, 1000) }, false, false},
 		"it was accepted":      {func(in *Input) { in.Comparison.Accepted = []string{"not-found"} }, false, false},
 		"for its route":        {func(in *Input) { in.Comparison.Accepted = []string{"not-found:GET /wp-login.php"} }, false, false},
 		"the canary fixes it":  {func(in *Input) { in.Traffic.CanaryCalls = observe(70, 0, 0) }, false, false},

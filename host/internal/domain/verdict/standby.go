@@ -17,7 +17,7 @@ import (
 const minFailureLimit = 0.1
 
 // FailureLimit returns a rate well above the service's usual one, for a rollout that is ending. It is the
-// most that is tolerated after the promotion, and hosts up to 0.8.0 know no other limit.
+// most that is tolerated after the promotion.
 // If a difference was accepted, the canary's own rate may be the usual one.
 func (p Plan) FailureLimit(counts *statev1.StepCounts, accepted bool) float64 {
 	usual := tally.Unanswered(tally.Sum(counts.GetEarlierStable(), counts.GetStable()))

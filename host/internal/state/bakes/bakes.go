@@ -56,7 +56,7 @@ func Settings(b *statev1.Bake) *donav1.BakeSettings {
 
 // SameRouting reports whether two states of a bake give the same snapshot.
 func SameRouting(a, b *statev1.Bake) bool {
-	return a.GetTurn() == b.GetTurn() && proto.Equal(a.GetSettings(), b.GetSettings())
+	return proto.Equal(a.GetSettings(), b.GetSettings())
 }
 
 // Route adapts the stored weights of a service with the bake setting for its snapshot. b is nil

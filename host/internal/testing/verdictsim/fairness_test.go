@@ -63,7 +63,7 @@ func TestOneUserRaisesOnlyTheWarningOfItsRoute(t *testing.T) {
 	})
 }
 
-func TestWarningNamesCallersThatAreTooOldToTest(t *testing.T) {
+func TestNoTestIsAnnouncedToCallersWithoutStanding(t *testing.T) {
 	c := smallSite(team(4, 4, func(*exchange) {}), 1)
 	c.settings, c.rate, c.before = withBake, 0.5, 3*time.Minute
 	c.reports = func(call *donav1.CallOutcome) {
@@ -76,7 +76,7 @@ func TestWarningNamesCallersThatAreTooOldToTest(t *testing.T) {
 		s.release.respond = breaks(savePath, 500, new(atomic.Int64))
 		s.sendTraffic(5*time.Minute, always)
 		alarms := strings.Join(s.rollouts.Alarms(), "\n")
-		if !strings.Contains(alarms, "too old; upgrade it to 0.7.0") || strings.Contains(alarms, "a test is running") {
+		if !strings.Contains(alarms, "keeps failing on v2") || strings.Contains(alarms, "a test is running") {
 			t.Errorf("got %s", alarms)
 		}
 	})

@@ -103,8 +103,7 @@ type host struct {
 	server   *grpc.Server
 	edit     func(*donav1.CallOutcome) // imitates another kind of caller; may be nil
 
-	regions         sync.Map    // of the callers, by ID
-	omitsRouteWatch atomic.Bool // so that the proxies behave as older ones do
+	regions sync.Map // of the callers, by ID
 
 	mu          sync.Mutex
 	transitions []rollout.Transition
@@ -182,9 +181,6 @@ func (h *host) WatchConfig(req *donav1.WatchConfigRequest, stream donav1.Control
 		})
 		if err == nil {
 			snapshot = snapshot.ForCaller(req.CallerRegion, netip.Addr{})
-		}
-		if err == nil && h.omitsRouteWatch.Load() {
-			snapshot.Config.RouteWatch = nil
 		}
 		if err == nil && snapshot.Config.Version != sent {
 			sent, err = snapshot.Config.Version, stream.Send(snapshot.Config)

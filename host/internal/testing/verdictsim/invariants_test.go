@@ -3,7 +3,6 @@ package verdictsim
 import (
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -220,25 +219,4 @@ func TestWarningOutlastsTheStartOfTheNextRollout(t *testing.T) {
 			t.Errorf("the standby stops: %t; %v", s.standbyStops(), status)
 		}
 	})
-}
-
-// Callers up to 0.6.0 report fewer details, and follow only the share of a standby trial.
-func TestOlderCallersProveAFaultAfterThePromotion(t *testing.T) {
-	older := func(call *donav1.CallOutcome) {
-		if sample := call.Sample; sample != nil {
-			sample.Standing, sample.Network = 0, 0
-		}
-	}
-	for _, clients := range []int{1, 40} {
-		scenario{settings: withStandby, reports: older, clients: clients, notSticky: true, rate: 5}.run(t, func(t *testing.T, s *simulation) {
-			s.omitsRouteWatch.Store(true)
-			s.expect(time.Hour, promoted, "")
-			s.release.respond = onCanary(func(x *exchange) { x.failIf(true) })
-			s.sendTraffic(2*time.Minute, s.promotionStands)
-			s.expect(0, rolledBack, "^after its promotion")
-			if slices.ContainsFunc(s.snapshot().Weights, func(w *donav1.VariantWeight) bool { return w.TrialBasisPoints > 0 }) {
-				t.Error("the trial continues")
-			}
-		})
-	}
 }

@@ -123,16 +123,16 @@ func TestScannerKeepsNoStandby(t *testing.T) {
 	})
 }
 
-func TestShortStepsWithOlderCallers(t *testing.T) {
-	older := func(c *donav1.CallOutcome) { c.Sample, c.Sampling = nil, false }
+func TestShortStepsWithoutSamples(t *testing.T) {
+	unsampled := func(c *donav1.CallOutcome) { c.Sample, c.Sampling = nil, false }
 	short := func(r *donav1.StartRolloutRequest) { r.Schedule, r.Steps, r.StepSeconds = nil, []uint32{25, 100}, 5 }
 	everyEighth := release{respond: onCanary(func(x *exchange) { x.failIf(x.dice < 0.125) })}
 	for seed := range uint64(5) {
-		scenario{release: everyEighth, reports: older, settings: short, seed: seed}.run(t, func(_ *testing.T, s *simulation) {
+		scenario{release: everyEighth, reports: unsampled, settings: short, seed: seed}.run(t, func(_ *testing.T, s *simulation) {
 			s.expect(10*time.Minute, rolledBack, "failed")
 		})
 	}
-	scenario{reports: older, settings: short}.run(t, func(_ *testing.T, s *simulation) { s.expect(2*time.Minute, promoted, "no worse") })
+	scenario{reports: unsampled, settings: short}.run(t, func(_ *testing.T, s *simulation) { s.expect(2*time.Minute, promoted, "no worse") })
 }
 
 func TestLongerStepsWithEvidenceWait(t *testing.T) {

@@ -57,7 +57,7 @@ func (o Options) watchControllers(ctx context.Context) error {
 // watchLastResort raises the alarms of last-resort routing and prunes silent endpoints.
 func (o Options) watchLastResort(ctx context.Context) error {
 	monitor := service.NewLastResortMonitor(o.Plane, func(name, spiffeID string, registered time.Time) bool {
-		// An older host did not record the identity.
+		// Without a recorded identity, the service's own applies.
 		spiffeID = cmp.Or(spiffeID, "spiffe://"+o.TrustDomain+"/svc/"+name)
 		return o.Revocations.RevokedSince(spiffeID, registered)
 	})

@@ -1,5 +1,5 @@
-// Package oldtexttest helps tests show that a decision does not depend on a sentence.
-package oldtexttest
+// Package sentencetest helps tests show that a decision does not depend on a sentence.
+package sentencetest
 
 import (
 	"hash/fnv"
@@ -9,11 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/dodona-project/dodona/internal/oldtext"
 )
 
-// phrases are the host's own, by which programs have recognized a cause.
+// phrases are the host's own, which a program could take for a cause.
 var phrases = []string{
 	"stale: the exporter last wrote 3 h ago",
 	"stale: measured 9s ago, valid for 6s",
@@ -78,24 +76,6 @@ func Scrambled[M proto.Message](m M, seed uint64) M {
 			m.Set(field, replace(value))
 		}
 	})
-}
-
-var typedFields = []protoreflect.Name{"cause", "starting", "breached_check", "typed_warnings", "typed_alarms"}
-
-// Untyped returns a copy of a message as a host of 0.8.0 sends it.
-func Untyped[M proto.Message](m M) M {
-	return edited(m, func(m protoreflect.Message, field protoreflect.FieldDescriptor, _ protoreflect.Value) {
-		if slices.Contains(typedFields, field.Name()) {
-			m.Clear(field)
-		}
-	})
-}
-
-// Received returns a copy of a message as a client has it after its receipt.
-func Received[M proto.Message](m M) M {
-	m = proto.CloneOf(m)
-	oldtext.Complete(m)
-	return m
 }
 
 type edit func(protoreflect.Message, protoreflect.FieldDescriptor, protoreflect.Value)
