@@ -184,15 +184,6 @@ func DefaultTemplate() *donav1.StartRolloutRequest {
 	return r
 }
 
-// AutomaticTemplate returns the settings of a rollout section that has only "auto: true",
-// for a service without the compare gate.
-func AutomaticTemplate() *donav1.StartRolloutRequest {
-	r := DefaultTemplate()
-	r.Auto = true
-	SelectGate(r, "")
-	return r
-}
-
 // RolloutDetail lists the optional settings that r has, by field, for its audit entry.
 func RolloutDetail(r *donav1.StartRolloutRequest) map[string]string {
 	detail := map[string]string{}

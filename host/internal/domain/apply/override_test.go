@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/limits"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 func TestOverrideTemplateKeepsTheOtherSettings(t *testing.T) {
@@ -19,8 +20,16 @@ func TestOverrideTemplateKeepsTheOtherSettings(t *testing.T) {
 		}
 	}
 	for _, invalid := range []string{"true", "[a]", "{", "auto: false", "gate: threshold", "analysis: []", "Analysis: []", "<<: {auto: false}", "minCapacity: 1", "bake: 24h", "steps: [50]"} {
-		if new(RolloutPlane).OverrideTemplate(limits.AutomaticTemplate(), invalid) == nil {
+		if new(RolloutPlane).OverrideTemplate(automaticTemplate(), invalid) == nil {
 			t.Errorf("%q was accepted", invalid)
 		}
 	}
+}
+
+// automaticTemplate returns the settings of a rollout section that has only "auto: true".
+func automaticTemplate() *donav1.StartRolloutRequest {
+	r := limits.DefaultTemplate()
+	r.Auto = true
+	limits.SelectGate(r, "")
+	return r
 }

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -74,7 +73,7 @@ func parseTemplate(t *testing.T, yaml string) *donav1.StartRolloutRequest {
 }
 
 func TestTemplatesSurviveAnExport(t *testing.T) {
-	if got := parseTemplate(t, "{service: web, rollout: {auto: true}}"); !proto.Equal(got, limits.AutomaticTemplate()) || !got.Reshuffle || got.Analysis[0].Provider != "sequential" {
+	if got := parseTemplate(t, "{service: web, rollout: {auto: true}}"); !proto.Equal(got, automaticTemplate()) || !got.Reshuffle || got.Analysis[0].Provider != "sequential" {
 		t.Errorf("auto alone gives %v", got)
 	}
 	for _, keys := range []string{
