@@ -19,7 +19,11 @@ import (
 	"github.com/dodona-project/dodona/internal/backoff"
 )
 
-const requestTimeout = 30 * time.Second
+const (
+	requestTimeout = 30 * time.Second
+	// closedTimeout is short, because a site that hangs must not delay its fix or its rollback.
+	closedTimeout = 3 * time.Second
+)
 
 // proxyPatience is how long the proxy may take to start, or to learn of a version. Tests shorten it.
 var proxyPatience = 10 * time.Second
@@ -29,18 +33,40 @@ type visit struct {
 	addresses    []string // the first one that accepts a connection is used
 	scheme, host string
 	health       string
+	wasClosed    bool // see IsClosed
+}
+
+// IsClosed reports whether the application itself returns 503 for its home page, as for maintenance.
+// It is false if the proxy returns its own 503, or if there is no response.
+func (s *Site) IsClosed(ctx context.Context) bool {
+	v, err := s.newVisit(ctx)
+	return err == nil && v.isClosed(ctx)
 }
 
 // CheckProxy requests the site through the proxy. It fails if visitors cannot reach the application,
-// and warns if that only does not serve its home page, has no certificate, or is closed for maintenance.
-func (s *Site) CheckProxy(ctx context.Context) error {
-	listen, err := setup.ProxyListen()
+// and warns if that only does not serve its home page, has no certificate, or is still closed for
+// maintenance. wasClosed is the result of IsClosed before the release.
+func (s *Site) CheckProxy(ctx context.Context, wasClosed bool) error {
+	v, err := s.newVisit(ctx)
 	if err != nil {
 		return err
 	}
+	v.wasClosed = wasClosed
+	warning, err := v.check(ctx)
+	if warning != "" {
+		s.warnf("%s", warning)
+	}
+	return err
+}
+
+func (s *Site) newVisit(ctx context.Context) (visit, error) {
+	listen, err := setup.ProxyListen()
+	if err != nil {
+		return visit{}, err
+	}
 	socket, err := s.properties(ctx, "dona-proxy.socket", "Listen")
 	if err != nil {
-		return err
+		return visit{}, err
 	}
 	v := visit{addresses: []string{localAddress(listen)}, scheme: "http", health: s.Health}
 	v.host = cmp.Or(s.HealthHost, v.addresses[0])
@@ -51,11 +77,7 @@ func (s *Site) CheckProxy(ctx context.Context) error {
 	if address, _, _ := strings.Cut(socket["Listen"], " "); localAddress(address) != "" {
 		v.addresses = append([]string{localAddress(address)}, v.addresses...)
 	}
-	warning, err := v.check(ctx)
-	if warning != "" {
-		s.warnf("%s", warning)
-	}
-	return err
+	return v, nil
 }
 
 // localAddress returns where this machine reaches a listener, or "" if that has no IP address.
@@ -104,6 +126,12 @@ func (o outcome) lacksCertificate() bool {
 	return ok && alert.Op == "remote error"
 }
 
+func (v visit) isClosed(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, closedTimeout)
+	defer cancel()
+	return v.get(ctx, "/").isClosed
+}
+
 func (v visit) check(ctx context.Context) (warning string, err error) {
 	for deadline := time.Now().Add(proxyPatience); ; {
 		home := v.get(ctx, "/")
@@ -118,8 +146,10 @@ func (v visit) check(ctx context.Context) (warning string, err error) {
 		case home.mayBeFromProxy() && time.Now().Before(deadline):
 		case v.health != "" && v.get(ctx, v.health).works():
 			return result + ", although " + v.health + " works", nil
+		case home.isClosed && v.wasClosed:
+			return result + ", which the application also returned before this command; that is harmless if the site is closed for maintenance", nil
 		case home.isClosed:
-			return result + ", which is the application's own response; that is harmless if the site is closed for maintenance", nil
+			return "", errors.New(result + ", which is the application's own response")
 		default:
 			return "", cmp.Or(ctx.Err(), errors.New(result))
 		}

@@ -37,9 +37,10 @@ type release struct {
 	apply    func() error // of --file; nil if there is nothing left to apply
 	deadline time.Time    // of --max-wait; zero without it, and until the version has been started
 
-	wasLive bool     // the version already served, and ran on this machine
-	changed bool     // this command has done more than to confirm that
-	notLive []string // variables
+	wasClosed bool     // the application returned 503 before this command changed anything
+	wasLive   bool     // the version already served, and ran on this machine
+	changed   bool     // this command has done more than to confirm that
+	notLive   []string // variables
 }
 
 // result is the last line with --json. Scripts match its text from "service" to the end, so newer
@@ -82,6 +83,7 @@ func (r *release) run(ctx context.Context, flags *pflag.FlagSet) (err error) {
 	if r.ticket, err = r.site.TakeTicket(ctx); err != nil {
 		return failure(r.service, err)
 	}
+	r.wasClosed = !r.site.Joined() && r.site.IsClosed(ctx)
 	r.selectHost()
 	return r.app.WithHost(ctx, func(c *cliapp.Conn) error {
 		r.conn = c
@@ -121,7 +123,7 @@ func (r *release) confirmLive(ctx context.Context) error {
 
 // checkProxy only warns with --skip-checks, because the script may have closed the site for the release.
 func (r *release) checkProxy(ctx context.Context) error {
-	err := r.site.CheckProxy(ctx)
+	err := r.site.CheckProxy(ctx, r.wasClosed)
 	if err == nil {
 		return nil
 	}
