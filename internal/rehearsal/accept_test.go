@@ -33,8 +33,7 @@ func TestManyDifferencesBecomeAPrefix(t *testing.T) {
 	}
 }
 
-// Up to 0.7.0, the rehearsal named these differences empty, so accept lists have that name.
-func TestEmptyAlsoAcceptsALoginFormAndARefresh(t *testing.T) {
+func TestEmptyAcceptsNoOtherSymptom(t *testing.T) {
 	const page = "/docs/a"
 	refreshTo := func(target string) http.HandlerFunc {
 		return respond("text/html", `<meta http-equiv=refresh content="0;url=`+target+`">`)
@@ -43,16 +42,15 @@ func TestEmptyAlsoAcceptsALoginFormAndARefresh(t *testing.T) {
 	for name, c := range map[string]struct {
 		stable, canary site
 		symptom        string
-		wasEmpty       bool
 	}{
-		"login form":                {nil, site{page: redirect("/members"), "/members": form}, "redirect", true},
-		"refresh to a missing page": {nil, site{page: refreshTo("/typo")}, "not-found", true},
-		"refresh to a login page":   {nil, site{page: refreshTo("/login"), "/login": form}, "redirect", true},
-		"refresh to a denied page":  {nil, site{page: refreshTo("/members"), "/members": status(403)}, "denied", true},
-		"missing page":              {nil, site{page: nil}, "not-found", false},
-		"redirect to a login page":  {nil, site{page: redirect("/login"), "/login": form}, "redirect", false},
-		"refresh to a server error": {nil, site{page: refreshTo("/members"), "/members": status(500)}, "failure", false},
-		"lost target of a refresh":  {site{page: refreshTo("/members"), "/members": document(filler)}, site{page: refreshTo("/members")}, "not-found", false},
+		"login form":                {nil, site{page: redirect("/members"), "/members": form}, "redirect"},
+		"refresh to a missing page": {nil, site{page: refreshTo("/typo")}, "not-found"},
+		"refresh to a login page":   {nil, site{page: refreshTo("/login"), "/login": form}, "redirect"},
+		"refresh to a denied page":  {nil, site{page: refreshTo("/members"), "/members": status(403)}, "denied"},
+		"missing page":              {nil, site{page: nil}, "not-found"},
+		"redirect to a login page":  {nil, site{page: redirect("/login"), "/login": form}, "redirect"},
+		"refresh to a server error": {nil, site{page: refreshTo("/members"), "/members": status(500)}, "failure"},
+		"lost target of a refresh":  {site{page: refreshTo("/members"), "/members": document(filler)}, site{page: refreshTo("/members")}, "not-found"},
 	} {
 		inBothModes(t, name, func(t *testing.T, newTrial func(stable, canary site) *trial) {
 			run := func(accepted string) *pluginv1.EvaluateReply {
@@ -62,13 +60,7 @@ func TestEmptyAlsoAcceptsALoginFormAndARefresh(t *testing.T) {
 			}
 			difference := c.symptom + ":GET " + page
 			expect(t, run(difference), pass, "no difference")
-			expect(t, run("empty:GET /docs/b"), breach, "", difference)
-			reply := run("empty:GET " + page)
-			if c.wasEmpty {
-				expect(t, reply, pass, "no difference")
-			} else {
-				expect(t, reply, breach, "", difference)
-			}
+			expect(t, run("empty:GET "+page), breach, "", difference)
 		})
 	}
 }

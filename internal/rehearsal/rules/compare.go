@@ -81,26 +81,7 @@ func Compare(p Pair) *Loss {
 	return nil
 }
 
-func (p Pair) accepts(found *Loss) bool {
-	if p.Accepts == nil {
-		return false
-	}
-	return p.Accepts(found.Symptom) || p.isAlsoEmpty(found) && p.Accepts(classify.Empty.String())
-}
-
-// detourSymptoms are those of a page that leads elsewhere, apart from a server error.
-var detourSymptoms = []classify.Symptom{classify.NotFound, classify.Denied, classify.ClientError, classify.Redirect, classify.RedirectLoop}
-
-// isAlsoEmpty reports whether a new refresh, or a login form under an ordinary path, has replaced a
-// page's content. Releases up to 0.7.0 named those losses empty, so accept lists have that name.
-func (p Pair) isAlsoEmpty(found *Loss) bool {
-	symptom := classify.ParseSymptom(found.Symptom)
-	if p.Canary.Refreshed && !p.Stable.Refreshed {
-		return slices.Contains(detourSymptoms, symptom)
-	}
-	isOrdinaryPath := !classify.IsEntryPage(p.Canary.URL) && !p.SharesDestination
-	return symptom == classify.Redirect && isOrdinaryPath && p.Canary.EndsAtLoginForm()
-}
+func (p Pair) accepts(found *Loss) bool { return p.Accepts != nil && p.Accepts(found.Symptom) }
 
 func rulesFor(p Pair) []rule {
 	switch {
