@@ -53,11 +53,7 @@ func (c *fileCheck) finish(ctx context.Context, stableEndpoint string) {
 		if ctx.Err() != nil || c.stable.Pacer.IsThrottled() || c.canary.Pacer.IsThrottled() {
 			return
 		}
-		onStable := *f.URL
-		if c.canary.Site != nil {
-			onStable.Scheme, onStable.Host = c.site.Scheme, c.site.Host
-		}
-		before, status := c.stable.Checksum(ctx, stableEndpoint, fetch.Asset{URL: &onStable, Kind: f.Kind})
+		before, status := c.stable.Checksum(ctx, stableEndpoint, c.onStable(f.Asset))
 		isChanged := f.Kind.IsCode() && classify.Status(status) == classify.NotFound
 		if before != 0 {
 			after, _ := c.canary.Checksum(ctx, f.endpoint, f.Asset)

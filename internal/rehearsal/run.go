@@ -8,6 +8,7 @@ import (
 
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
+	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 )
@@ -38,6 +39,7 @@ func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 	m := newSiteMap(l, b, int(cmp.Or(req.Rehearsal.ExplorePages, explore.DefaultPages)))
 	if s.crawls {
 		s.explorer.MayDownload = m.mayDownload
+		s.canary.Originals = fetch.NewOriginals(s.stable, s.onStable)
 	}
 	links := &linkTester{scope: s, ledger: l, siteMap: m, tested: map[linkKey]linkResult{}}
 	compares := newComparer(l, links, &fields{scope: s, ledger: l, baseline: b})

@@ -43,3 +43,12 @@ func (s *scope) isPastCrawlTime() bool {
 	isLate := s.options.CrawlTime > 0 && time.Since(s.began) > s.options.CrawlTime
 	return isLate && (s.stable.Pacer.HasRateLimit() || s.canary.Pacer.HasRateLimit())
 }
+
+// onStable returns the asset under which stable serves a file of the canary.
+func (s *scope) onStable(file fetch.Asset) fetch.Asset {
+	moved := *file.URL
+	if s.canary.Site != nil {
+		moved.Scheme, moved.Host = s.site.Scheme, s.site.Host
+	}
+	return fetch.Asset{URL: &moved, Kind: file.Kind}
+}

@@ -113,9 +113,8 @@ func (v *Variant) testAsset(ctx context.Context, w *View, a Asset) *assetResult 
 // getAsset sends HEAD for a download or a media file, because a GET may use up a one-time link or
 // generate an archive. A GET follows only to confirm a failure, since some servers reject HEAD.
 func (v *Variant) getAsset(ctx context.Context, endpoint string, a Asset, loggedIn bool, limit int64) Response {
-	target := &Target{Page: &donav1.Page{MediaType: "*/*"}, purpose: purposeOf(a.Kind), LoggedIn: loggedIn}
-	isDownload := a.Kind == markup.Download || a.Kind == markup.Media
-	target.usesHEAD = isDownload && !v.explorer.Static
+	target := fileTarget(a.Kind, loggedIn)
+	target.usesHEAD = isDownload(a.Kind) && !v.explorer.Static
 	first := v.Get(ctx, endpoint, a.URL, target, limit)
 	if !target.usesHEAD || !mayBeBroken(&first) {
 		return first
@@ -124,6 +123,10 @@ func (v *Variant) getAsset(ctx context.Context, endpoint string, a Asset, logged
 	second := v.Get(ctx, endpoint, a.URL, target, limit)
 	second.Latency += first.Latency
 	return second
+}
+
+func fileTarget(kind markup.Kind, loggedIn bool) *Target {
+	return &Target{Page: &donav1.Page{MediaType: "*/*"}, purpose: purposeOf(kind), LoggedIn: loggedIn}
 }
 
 // mayBeBroken reports whether the response to HEAD for a file is a failure, or may be an error page.
@@ -149,6 +152,8 @@ func (v *Variant) requestAsset(ctx context.Context, w *View, a Asset, result *as
 		result.problem = "returns HTML"
 	case a.Kind.IsCode():
 		result.problem = classify.AssetProblem(browserKinds[a.Kind], r.header, r.Body)
+	case isDownload(a.Kind):
+		result.problem = v.replacementOf(ctx, a, &r)
 	}
 	if result.problem == "" && a.Kind == markup.Module {
 		result.imports, result.problem = findImports(r.URL, r.Body)

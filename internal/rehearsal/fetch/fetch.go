@@ -71,6 +71,7 @@ type Variant struct {
 	Site      *url.URL // see Options.CanarySite
 	isStable  bool
 	Pacer     Pacer
+	Originals *Originals // only on the canary, if downloads are requested
 
 	// Only the browser uses these.
 	limiter *rate.Limiter
@@ -123,7 +124,7 @@ func (v *Variant) get(ctx context.Context, endpoint string, target *url.URL, p *
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	began := time.Now()
-	r := Response{Endpoint: endpoint, Requested: target, URL: target}
+	r := Response{Endpoint: endpoint, Requested: target, URL: target, isHEAD: p.usesHEAD}
 	var reading time.Duration
 	err := v.follow(ctx, &r, p, limit, func() {
 		began := time.Now()
@@ -234,7 +235,7 @@ func (v *Variant) Locate(u *url.URL) *url.URL {
 
 func (r *Response) read(resp *http.Response, limit int64) (err error) {
 	defer func() { _ = resp.Body.Close() }()
-	r.header = resp.Header
+	r.header, r.length = resp.Header, resp.ContentLength
 	r.MediaType, _, _ = mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	if !r.Succeeded() || r.MediaType == "text/event-stream" {
 		return nil
@@ -243,6 +244,10 @@ func (r *Response) read(resp *http.Response, limit int64) (err error) {
 	_, err = body.ReadFrom(io.LimitReader(resp.Body, limit))
 	r.Body = body.Bytes()
 	r.Truncated = int64(len(r.Body)) == limit
+	isWhole := !r.isHEAD && !r.Truncated
+	if isWhole || resp.StatusCode == http.StatusNoContent {
+		r.length = int64(len(r.Body))
+	}
 	return err
 }
 

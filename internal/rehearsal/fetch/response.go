@@ -40,6 +40,8 @@ type Response struct {
 	MediaType string
 	Body      []byte
 	Truncated bool
+	length    int64 // of the whole body, or -1 if that is unknown
+	isHEAD    bool
 
 	document        *markup.Document
 	endsAtLoginForm bool
