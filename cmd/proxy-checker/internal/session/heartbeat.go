@@ -39,7 +39,7 @@ func (s *Session) heartbeats(alive, shutdown, farewell context.Context) {
 	}
 }
 
-// heartbeat tries the current host first. Another may support the call, which hosts up to 0.8.0 do not.
+// heartbeat tries the current host first. If that is unavailable, any other can record the heartbeat.
 func (s *Session) heartbeat(ctx context.Context, process string) (err error) {
 	first := int(s.at.Load())
 	for i := range s.hosts {

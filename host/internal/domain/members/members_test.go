@@ -114,7 +114,7 @@ func (f *fixture) expect(want string) {
 
 func TestKilledGateway(t *testing.T) {
 	f := newFixture(t)
-	f.report("gw", "0.8.0", false)
+	f.report("gw", "0.9.0", false)
 	f.run(14 * time.Second)
 	f.expect("gw RUNNING")
 	f.run(8 * time.Second)
@@ -125,30 +125,30 @@ func TestKilledGateway(t *testing.T) {
 	if active := f.alarms.Active(); len(active["gateway"]) != 1 {
 		t.Errorf("the alarm has another source: %v", active)
 	}
-	f.report("replacement", "0.9.0", false)
+	f.report("replacement", "0.10.0", false)
 	f.run(4 * time.Second)
 	f.expect("gw MISSING, replacement RUNNING")
-	if n := strings.Count(f.log.String(), "gateway has disappeared without shutting down: id=gw version=0.8.0"); n != 1 {
+	if n := strings.Count(f.log.String(), "gateway has disappeared without shutting down: id=gw version=0.9.0"); n != 1 {
 		t.Errorf("logged %d times: %s", n, &f.log)
 	}
 	f.restartHost()
 	f.expect("gw MISSING, replacement RUNNING")
-	f.report("gw", "0.9.0", false)
+	f.report("gw", "0.10.0", false)
 	f.run(2 * time.Second)
 	f.expect("gw RUNNING, replacement RUNNING")
 }
 
 func TestNoAlarmWhereAShutdownIsPossible(t *testing.T) {
 	f := newFixture(t)
-	f.report("drained", "0.1.0", true)
+	f.report("drained", "0.9.0", true)
 	f.report("sdk", "", false)
-	f.claim("released", "i")
+	f.claim("third-party", "i")
 	f.claim("stopped", "i")
 	f.heartbeat("stopped", "p", true)
 	f.heartbeat("stopped", "p", false) // delayed
 	f.run(2 * time.Minute)
-	f.expect("drained STOPPED, sdk SILENT, released SILENT, stopped STOPPED")
-	for _, id := range []string{"drained", "sdk", "released", "stopped"} {
+	f.expect("drained STOPPED, sdk SILENT, stopped STOPPED, third-party SILENT")
+	for _, id := range []string{"drained", "sdk", "third-party", "stopped"} {
 		f.expire(id)
 	}
 	f.run(2 * time.Second)
@@ -165,23 +165,8 @@ func TestCheckerWhoseStreamStaysOpen(t *testing.T) {
 	f.heartbeat("paris", "newer", false)
 	f.run(2 * time.Second)
 	f.expect("paris RUNNING")
-	f.run(time.Minute, func() { f.claim("paris", "a released checker") })
+	f.run(time.Minute, func() { f.claim("paris", "a checker without heartbeats") })
 	f.expect("paris RUNNING")
-}
-
-func TestShutdownThatAnOlderHostMayHaveReceived(t *testing.T) {
-	f := newFixture(t)
-	f.claim("paris", "i")
-	f.heartbeat("paris", "p", false)
-	f.report("gw", "0.8.0", false)
-	f.run(6*time.Second, func() {
-		f.put("host/old", &statev1.HostRecord{Id: "old", Version: "0.8.0"}, "host", "old", f.now.UnixMilli())
-	})
-	f.run(2 * time.Minute)
-	f.expect("gw MISSING, paris SILENT")
-	f.heartbeat("paris", "p2", false)
-	f.run(time.Minute)
-	f.expect("gw MISSING, paris MISSING")
 }
 
 func TestMembersGetTimeToReconnect(t *testing.T) {
@@ -203,7 +188,7 @@ func TestMembersGetTimeToReconnect(t *testing.T) {
 
 func TestFencedGatewayIsNotMissingWhileItIsRegistered(t *testing.T) {
 	f := newFixture(t)
-	f.report("gw", "0.9.0", false)
+	f.report("gw", "0.10.0", false)
 	f.put(issuedKey("gw"), &statev1.WorkerSnapshots{RefusedVersion: 2}, workerIndex, "gw", 0)
 	f.run(time.Minute)
 	f.expect("gw SILENT")

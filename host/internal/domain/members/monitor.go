@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/internal/state/cluster"
 	"github.com/dodona-project/dodona/host/internal/state/corruption"
 	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/store"
@@ -29,9 +28,6 @@ const (
 	maxWrites     = 128   // of one poll
 )
 
-// withoutHeartbeats are the releases whose hosts cannot accept a checker's shutdown.
-var withoutHeartbeats = []string{"0.1", "0.2", "0.3", "0.4", "0.5", "0.6", "0.7", "0.8"}
-
 // A Monitor persists which members have disappeared, and reports them in alarms, logs and metrics.
 type Monitor struct {
 	store  store.Store
@@ -41,7 +37,6 @@ type Monitor struct {
 	// By the store's clock. Only Run uses them.
 	watchingSince time.Time // the start of an unbroken series of polls
 	polledAt      time.Time
-	olderHostAt   time.Time // when one of withoutHeartbeats was last running
 }
 
 // A census is the result of one poll.
@@ -80,10 +75,8 @@ func (m *Monitor) poll(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := m.observe(tx, len(all) > 0); err != nil {
-			return err
-		}
 		c.now = tx.Now()
+		m.observe(c.now)
 		c.members, changes = m.decide(all, c.now)
 		return nil
 	}
@@ -97,21 +90,12 @@ func (m *Monitor) poll(ctx context.Context) error {
 	return err
 }
 
-// observe notes since when this host could have received reports, and whether an older host could.
-func (m *Monitor) observe(tx store.ReadTx, hasMembers bool) error {
-	now := tx.Now()
+// observe notes since when this host could have received reports.
+func (m *Monitor) observe(now time.Time) {
 	if now.Sub(m.polledAt) >= silentAfter {
 		m.watchingSince = now
 	}
 	m.polledAt = now
-	if !hasMembers {
-		return nil
-	}
-	older, err := cluster.RunsRelease(tx, withoutHeartbeats...)
-	if older {
-		m.olderHostAt = now
-	}
-	return err
 }
 
 // A change replaces a member's record. Either side is nil if there is no record.
@@ -157,11 +141,6 @@ func (m *Monitor) advance(one *member, now time.Time) *statev1.MemberRecord {
 			return nil // its registration describes it
 		}
 		return one.MemberRecord
-	}
-	// Behind a load balancer, a checker may have sent its shutdown to an older host.
-	nearOlderHost := m.olderHostAt.After(time.UnixMilli(one.SeenMs))
-	if one.Kind == checker && nearOlderHost && !one.Missing {
-		one.NoAlarm = true
 	}
 	quiet := expected(one.MemberRecord)
 	if one.renewed == 0 && (quiet || silence > keepMissing) {
