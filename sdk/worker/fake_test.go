@@ -81,7 +81,6 @@ type plane struct {
 
 	safety *durationpb.Duration // what it says of the margin; nil = nothing
 	grace  *controlplanev1.OutageGrace
-	totals bool
 }
 
 func newPlane() *plane {
@@ -298,7 +297,7 @@ func (s *server) ReportRuntime(ctx context.Context, r *controlplanev1.ReportRunt
 	s.report = r.GetReportSequence()
 	s.expires = time.Now().Add(ttl)
 	s.reports = append(s.reports, r)
-	return &controlplanev1.ReportRuntimeResponse{AcceptedSequence: s.report, RevokeProxyIds: s.revoke, KeepsTotals: s.totals}, nil
+	return &controlplanev1.ReportRuntimeResponse{AcceptedSequence: s.report, RevokeProxyIds: s.revoke}, nil
 }
 
 func (s *server) ReportOutcomes(stream grpc.ClientStreamingServer[controlplanev1.OutcomeBatch, controlplanev1.ReportOutcomesResponse]) error {

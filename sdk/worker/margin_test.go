@@ -18,13 +18,13 @@ func TestSafetyMargin(t *testing.T) {
 		said      *durationpb.Duration
 		own, want time.Duration
 	}{
-		"the host's":         {durationpb.New(25 * time.Second), 0, 25 * time.Second},
-		"none, by the host":  {durationpb.New(0), 0, 0},
-		"the program's":      {durationpb.New(25 * time.Second), 4 * time.Second, 4 * time.Second},
-		"not longer":         {durationpb.New(3 * time.Second), 20 * time.Second, 3 * time.Second},
-		"an older host":      {nil, 0, worker.DefaultSafetyMargin},
-		"no time":            {durationpb.New(-time.Second), 0, worker.DefaultSafetyMargin},
-		"older, and its own": {nil, 7 * time.Second, 7 * time.Second},
+		"the host's":          {durationpb.New(25 * time.Second), 0, 25 * time.Second},
+		"none, by the host":   {durationpb.New(0), 0, 0},
+		"the program's":       {durationpb.New(25 * time.Second), 4 * time.Second, 4 * time.Second},
+		"not longer":          {durationpb.New(3 * time.Second), 20 * time.Second, 3 * time.Second},
+		"absent":              {nil, 0, worker.DefaultSafetyMargin},
+		"no time":             {durationpb.New(-time.Second), 0, worker.DefaultSafetyMargin},
+		"absent, and its own": {nil, 7 * time.Second, 7 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"math"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -56,11 +55,6 @@ type Outcome struct {
 	ClientBan bool // the client reported the ban, which applies only to that client
 }
 
-// onlyForTotals reports whether a host without traffic totals has no use for the outcome.
-func (o *Outcome) onlyForTotals() bool {
-	return o.NoAttempt && (o.Verdict == controlplanev1.Outcome_VERDICT_INCONCLUSIVE || o.ClientBan)
-}
-
 // outcomes is the queue: a ring that grows up to MaxOutcomes. The first inFlight of it are
 // in batches that a host has not acknowledged.
 type outcomes struct {
@@ -72,8 +66,7 @@ type outcomes struct {
 	dropped  uint64
 	more     chan struct{} // a batch is full
 
-	id     uint64      // 0 unless requests are marked
-	totals atomic.Bool // a host has reported that it keeps traffic totals
+	id uint64 // 0 unless requests are marked
 }
 
 const (
@@ -83,9 +76,6 @@ const (
 
 // Report queues an outcome for the host. It never blocks on the network.
 func (w *Worker) Report(o Outcome) {
-	if o.onlyForTotals() && !w.outcomes.totals.Load() {
-		return
-	}
 	if o.At.IsZero() {
 		o.At = time.Now()
 	}

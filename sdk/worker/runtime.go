@@ -139,9 +139,6 @@ func (r *reporter) send(ctx context.Context) error {
 		r.retry.Applied()
 		r.w.revoke(answer.GetRevokeProxyIds())
 		r.w.reported.Store(r.w.now())
-		if answer.GetKeepsTotals() { // a session outlives an upgrade of the hosts
-			r.w.outcomes.totals.Store(true)
-		}
 		if request.Draining && !answer.GetOwnsProxies() {
 			r.w.released.Store(true)
 		}

@@ -144,9 +144,6 @@ func (w *Worker) register(ctx context.Context, avoid int) (*session, *host, erro
 	}
 	w.maxStale.Store(int64(or(a.GetMaxStaleAge().AsDuration(), defaultMaxStale)))
 	w.margin.Store(int64(w.config.margin(a.GetSafetyMargin())))
-	if a.GetKeepsTotals() {
-		w.outcomes.totals.Store(true)
-	}
 	signal(w.aged)
 	return s, h, nil
 }

@@ -48,20 +48,16 @@ func TestOffsetsContinueInANewSession(t *testing.T) {
 	})
 }
 
-func TestRequestsWithoutAnAttemptNeedAHostWithTotals(t *testing.T) {
+func TestRequestsWithoutAnAttemptAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, w := marking(t, nil)
 		o := worker.Outcome{
-			ProxyID: "before", Routing: "all", Stage: controlplanev1.Outcome_STAGE_TUNNEL, Verdict: controlplanev1.Outcome_VERDICT_INCONCLUSIVE,
+			ProxyID: "p1", Routing: "all", Stage: controlplanev1.Outcome_STAGE_TUNNEL, Verdict: controlplanev1.Outcome_VERDICT_INCONCLUSIVE,
 			NoAttempt: true, Request: controlplanev1.Outcome_REQUEST_FAILED, Client: "\xff" + strings.Repeat("c", 200), BytesUp: 1, BytesDown: 2,
 		}
 		w.Report(o)
-		d.with(func() { d.totals = true })
-		time.Sleep(2 * interval)
-		o.ProxyID = "after"
-		w.Report(o)
 		after(t, time.Minute, "the outcome", func() bool { return w.Stats().Reported > 0 })
-		if got := d.delivered(); !slices.Equal(got, []string{"after"}) {
+		if got := d.delivered(); !slices.Equal(got, []string{"p1"}) {
 			t.Fatalf("delivered %v", got)
 		}
 		d.with(func() {
