@@ -58,13 +58,10 @@ func (l *vendorLoad) add(address string, round uint32) {
 // leasedMember lets a claim count the leases of each vendor without reading their tasks.
 func leasedMember(p place, t *statev1.Check) string {
 	member := p.scope + "/" + p.id + " " + shortHash(t.Address)
-	if t.InFlight == 0 { // leased by an older host
-		return member
-	}
 	return member + " " + vendorOf(capOf{}, t).hash + " " + strconv.FormatUint(uint64(t.Repeats), 10)
 }
 
-// addLeases counts the members of a cap's index, except for those that older hosts wrote.
+// addLeases counts the members of a cap's index. It skips a malformed one, which expires with its lease.
 func (all vendorLoads) addLeases(of capOf, leased []store.Entry) {
 	for _, e := range leased {
 		fields := strings.Fields(e.Member)

@@ -134,13 +134,13 @@ func (h *history) verify(d digests) {
 func (p *planner) decide(r records, want digests, h *history) (compile bool, again time.Duration) {
 	n := r.planning
 	until := func(ms int64) time.Duration { return time.Duration(max(ms-r.nowMs, 0)) * time.Millisecond }
-	have, legacy := decodeDigests(n.Inputs)
+	have := decodeDigests(n.Inputs)
 	// A host replaces a plan from another plugin version once, when its own version
 	// changes. Afterwards it accepts the other hosts' plans.
 	skew := want.plugin != unknown && have.plugin != want.plugin
 	upgraded := skew && h.verified.plugin != want.plugin
 	restarted := n.Host == p.Host && n.Process != p.process
-	sameInput := have.input == want.input || legacy && h.verified.input == want.input
+	sameInput := have.input == want.input
 	expired := n.RefreshMs != 0 && n.RefreshMs <= r.nowMs
 	switch {
 	case sameInput && !expired && !upgraded && !restarted && r.plan.Plan != nil:

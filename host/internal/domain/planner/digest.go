@@ -19,13 +19,12 @@ type digests struct{ input, plugin digest }
 
 func (d digests) encode() []byte { return slices.Concat(d.input[:], d.plugin[:]) }
 
-// decodeDigests reads Planning.inputs. Hosts of version 0.1.0 store a single digest,
-// computed differently, which is reported as legacy.
-func decodeDigests(stored []byte) (d digests, legacy bool) {
-	if len(stored) == 2*sha256.Size {
-		d = digests{digest(stored), digest(stored[sha256.Size:])}
+// decodeDigests reads Planning.inputs. Another length matches no input, so the plan is compiled again.
+func decodeDigests(stored []byte) digests {
+	if len(stored) != 2*sha256.Size {
+		return digests{}
 	}
-	return d, len(stored) == sha256.Size
+	return digests{digest(stored), digest(stored[sha256.Size:])}
 }
 
 func (p *planner) pluginDigest(strategy string) digest {

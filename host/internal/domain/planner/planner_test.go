@@ -198,24 +198,13 @@ var scenarios = map[string]func(c *cluster){
 		a.broken.Store(false)
 		c.expect(2, 2, 1, 1)
 	},
-	"no contest with a released host": func(c *cluster) {
+	"unreadable digests": func(c *cluster) {
+		c.update(func(tx store.Tx) error {
+			return store.Save(tx, c.planningKey, &statev1.Planning{Host: "gone", Inputs: make([]byte, 32)})
+		})
 		c.start("a", 1)
 		c.expect(1, 1, 1, 1)
-		c.update(func(tx store.Tx) error {
-			return store.Save(tx, c.planningKey, &statev1.Planning{Host: "released", Inputs: make([]byte, 32)})
-		})
-		c.must(service.New(c.store, c.audit, "released").Renew(c.Context(), "web"))
-		time.Sleep(time.Second)
-		c.update(func(tx store.Tx) error {
-			rec, err := tx.Get("pool/proxy/p")
-			if !rec.Exists() {
-				return err
-			}
-			return tx.Put("pool/proxy/p", rec.Value)
-		})
 		c.expect(1, 1, 0, 0)
-		c.setLabel(c, "iron")
-		c.expect(1, 1, 1, 1)
 	},
 }
 
