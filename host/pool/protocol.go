@@ -26,10 +26,6 @@ func (l Listed) setProtocol(s *statev1.ProxyState) {
 	} else if s.State == ownership.New || s.State == ownership.Unhealthy {
 		s.ProtocolHint = true
 	}
-	// Older hosts read only Protocol, and their workers reject a snapshot that has SOCKS4.
-	if s.ActualProtocol == 0 && isSOCKS4(s) {
-		s.Protocol, s.ActualProtocol = controlplanev1.Proxy_PROTOCOL_SOCKS5, s.Protocol
-	}
 }
 
 // confirmProtocol stores the protocol of a successful check; 0 confirms the hint.

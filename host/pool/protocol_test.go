@@ -93,27 +93,34 @@ func TestSchemeOverridesDetection(t *testing.T) {
 	})
 }
 
-func TestOlderHostsDoNotReadSOCKS4(t *testing.T) {
+func TestStoredActualProtocolOverridesProtocol(t *testing.T) {
 	w := newWorld(t)
+	const socks4a = controlplanev1.Proxy_PROTOCOL_SOCKS4A
 	id := w.importList("socks4a://192.0.2.1:1080")[0]
-	var stored statev1.ProxyState
-	w.must(w.store.View(w.ctx, func(tx store.ReadTx) error {
-		_, err := store.Load(tx, "pool/proxy/"+id, &stored)
-		return err
+	if got := w.proxy(id).Proxy.Protocol; got != socks4a {
+		t.Errorf("imported as %v", got)
+	}
+	w.must(w.store.Update(w.ctx, store.Soft, func(tx store.Tx) error {
+		var stored statev1.ProxyState
+		if _, err := store.Load(tx, "pool/proxy/"+id, &stored); err != nil {
+			return err
+		}
+		stored.Protocol, stored.ActualProtocol = controlplanev1.Proxy_PROTOCOL_SOCKS5, socks4a
+		return store.Save(tx, "pool/proxy/"+id, &stored)
 	}))
-	if stored.Protocol != controlplanev1.Proxy_PROTOCOL_SOCKS5 || w.proxy(id).Proxy.Protocol != controlplanev1.Proxy_PROTOCOL_SOCKS4A {
-		t.Errorf("stored %v, listed %v", &stored, w.proxy(id))
+	if got := w.proxy(id).Proxy.Protocol; got != socks4a {
+		t.Errorf("listed as %v", got)
 	}
 }
 
-func TestOlderCheckers(t *testing.T) {
+func TestCheckersWithoutProtocolDetection(t *testing.T) {
 	onEachStore(t, fmt.Sprintf(oneUpstream, false), func(t *testing.T, c *clinic) {
-		c.checker("old", basic)
+		c.checker("plain", basic)
 		c.checkAsHost(good, 0) // announces the host's checker
 		c.importList("192.0.2.1:80\n192.0.2.2:80\nhttp://192.0.2.3:80\nsocks4://192.0.2.4:1080")
 		c.look()
 		c.clock.advance(2 * time.Second)
-		c.round("old", func(task check.Task) controlplanev1.HealthObservation_Result {
+		c.round("plain", func(task check.Task) controlplanev1.HealthObservation_Result {
 			if task.Proxy.Protocol != plainHTTP {
 				t.Errorf("it was sent %v", task.Proxy)
 			}
@@ -123,7 +130,7 @@ func TestOlderCheckers(t *testing.T) {
 			return bad
 		})
 		// The failure counts only for the proxy with a scheme.
-		c.wantStates("after the older checker", map[controlplanev1.ProxyStatus_State]int{ownership.Available: 1, ownership.Suspect: 1, ownership.New: 2})
+		c.wantStates("after the checker without detection", map[controlplanev1.ProxyStatus_State]int{ownership.Available: 1, ownership.Suspect: 1, ownership.New: 2})
 		if n := c.checkAsHost(good, socks4); n != 2 {
 			t.Errorf("the host took over %d checks, want 2", n)
 		}
@@ -153,44 +160,44 @@ func mixedList(http, socks int) string {
 	return list.String()
 }
 
-func TestOlderWorkersAreNotAssignedSOCKS4(t *testing.T) {
+func TestSOCKS4IsAssignedOnlyToWorkersThatAcceptIt(t *testing.T) {
 	w := newWorld(t)
 	w.publish(fmt.Sprintf(oneUpstream, false))
 	w.find(ownership.Available, w.importList(mixedList(4, 20))...)
-	older, newer := w.join("a"), w.join("b", acceptSOCKS4)
+	plain, capable := w.join("a"), w.join("b", acceptSOCKS4)
 	for range 3 { // rebalancing must not drain proxies that only return to their owner
 		w.allocate()
-		if a, b := older.protocols(), newer.protocols(); a != [2]int{2, 0} || b != [2]int{2, 20} {
-			t.Fatalf("older %v, newer %v", a, b)
+		if a, b := plain.protocols(), capable.protocols(); a != [2]int{2, 0} || b != [2]int{2, 20} {
+			t.Fatalf("without accept_socks4 %v, with it %v", a, b)
 		}
 	}
-	older.register(acceptSOCKS4)
-	newer.register()
+	plain.register(acceptSOCKS4)
+	capable.register()
 	for range 3 {
-		if got := newer.protocols(); got[1] != 0 {
-			t.Fatalf("the downgraded worker has %v", got)
+		if got := capable.protocols(); got[1] != 0 {
+			t.Fatalf("the worker that dropped accept_socks4 has %v", got)
 		}
-		older.protocols()
+		plain.protocols()
 		w.allocate()
 	}
-	if got := older.protocols(); got[1] != 20 {
-		t.Errorf("the upgraded worker has %v", got)
+	if got := plain.protocols(); got[1] != 20 {
+		t.Errorf("the worker that added accept_socks4 has %v", got)
 	}
 }
 
-func TestExtractionDrainsSOCKS4BesideOlderWorkers(t *testing.T) {
+func TestExtractionDrainsSOCKS4BesideWorkersWithoutIt(t *testing.T) {
 	w := newWorld(t)
 	w.publish(fmt.Sprintf(oneUpstream, false))
 	w.find(ownership.Available, w.importList(mixedList(4, 4))...)
-	older, newer := w.join("a"), w.join("b", acceptSOCKS4)
+	plain, capable := w.join("a"), w.join("b", acceptSOCKS4)
 	w.allocate()
 	request := &controlplanev1.ExtractRequest{IdempotencyKey: "k", Upstream: "dc", Count: 1, Protocol: socks4}
 	if _, err := w.p.Extract(w.ctx, operator, request); err == nil {
 		t.Fatal("an assigned proxy was extracted")
 	}
 	w.allocate()
-	if a, b := older.protocols(), newer.protocols(); a != [2]int{2, 0} || b != [2]int{2, 3} {
-		t.Errorf("older %v, newer %v", a, b)
+	if a, b := plain.protocols(), capable.protocols(); a != [2]int{2, 0} || b != [2]int{2, 3} {
+		t.Errorf("without accept_socks4 %v, with it %v", a, b)
 	}
 	w.allocate()
 	_, err := w.p.Extract(w.ctx, operator, request)
@@ -204,6 +211,6 @@ func TestSharedSnapshotsOmitUnusableProtocols(t *testing.T) {
 	w.importList("192.0.2.200:80")
 	w.find(ownership.Suspect, pool.ProxyID("dc", pool.Listed{Protocol: plainHTTP, Host: "192.0.2.200", Port: 80})) // still undetected
 	if a, b := w.join("a").protocols(), w.join("b", acceptSOCKS4).protocols(); a != [2]int{2, 0} || b != [2]int{2, 3} {
-		t.Errorf("older %v, newer %v", a, b)
+		t.Errorf("without accept_socks4 %v, with it %v", a, b)
 	}
 }

@@ -249,17 +249,16 @@ type ProxyState struct {
 	DrainedEpoch    uint64               `protobuf:"varint,20,opt,name=drained_epoch,json=drainedEpoch,proto3" json:"drained_epoch,omitempty"` // assignment epoch
 	Drained         v1.DrainTicket_State `protobuf:"varint,21,opt,name=drained,proto3,enum=controlplane.v1.DrainTicket_State" json:"drained,omitempty"`
 	DrainedBarrier  uint64               `protobuf:"varint,22,opt,name=drained_barrier,json=drainedBarrier,proto3" json:"drained_barrier,omitempty"`
-	ExtractionId    string               `protobuf:"bytes,23,opt,name=extraction_id,json=extractionId,proto3" json:"extraction_id,omitempty"`                                           // EXTRACTED: by which
-	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                      // when its source last listed it; 0 = unknown or never
-	ImportedUntilMs int64                `protobuf:"varint,25,opt,name=imported_until_ms,json=importedUntilMs,proto3" json:"imported_until_ms,omitempty"`                               // source reconciliation keeps it until then
-	Labels          map[string]string    `protobuf:"bytes,26,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // from its list; they override the upstream's
-	UnlistedMs      int64                `protobuf:"varint,32,opt,name=unlisted_ms,json=unlistedMs,proto3" json:"unlisted_ms,omitempty"`                                                // when its removal was deferred; void if 0 or before listed_ms
-	SourceLine      uint32               `protobuf:"varint,33,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"`                                                // see controlplane.v1.ProxyStatus
-	// Hosts up to 0.2.0 send protocol to every worker, so it is never SOCKS4 or SOCKS4A.
-	ActualProtocol v1.Proxy_Protocol `protobuf:"varint,30,opt,name=actual_protocol,json=actualProtocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"actual_protocol,omitempty"` // overrides protocol if set
-	ProtocolHint   bool              `protobuf:"varint,31,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"`                                           // the list had no scheme, and no check has succeeded yet
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	ExtractionId    string               `protobuf:"bytes,23,opt,name=extraction_id,json=extractionId,proto3" json:"extraction_id,omitempty"`                                            // EXTRACTED: by which
+	ListedMs        int64                `protobuf:"varint,24,opt,name=listed_ms,json=listedMs,proto3" json:"listed_ms,omitempty"`                                                       // when its source last listed it; 0 = unknown or never
+	ImportedUntilMs int64                `protobuf:"varint,25,opt,name=imported_until_ms,json=importedUntilMs,proto3" json:"imported_until_ms,omitempty"`                                // source reconciliation keeps it until then
+	Labels          map[string]string    `protobuf:"bytes,26,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`  // from its list; they override the upstream's
+	UnlistedMs      int64                `protobuf:"varint,32,opt,name=unlisted_ms,json=unlistedMs,proto3" json:"unlisted_ms,omitempty"`                                                 // when its removal was deferred; void if 0 or before listed_ms
+	SourceLine      uint32               `protobuf:"varint,33,opt,name=source_line,json=sourceLine,proto3" json:"source_line,omitempty"`                                                 // see controlplane.v1.ProxyStatus
+	ActualProtocol  v1.Proxy_Protocol    `protobuf:"varint,30,opt,name=actual_protocol,json=actualProtocol,proto3,enum=controlplane.v1.Proxy_Protocol" json:"actual_protocol,omitempty"` // overrides protocol if set
+	ProtocolHint    bool                 `protobuf:"varint,31,opt,name=protocol_hint,json=protocolHint,proto3" json:"protocol_hint,omitempty"`                                           // the list had no scheme, and no check has succeeded yet
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ProxyState) Reset() {
