@@ -24,8 +24,7 @@ func (r *release) declareNoFallback() error {
 		Action: donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE, Variant: r.name,
 		Differences: []string{comparison.Migration}, Reason: noFallbackReason,
 	})
-	// Neither another gate nor a host before 0.6.0 bakes, so they have no fallback.
-	if isPremature(err) || cliapp.HasKind(err, "INVALID_ARGUMENT") {
+	if isPremature(err) { // another gate does not bake, so it has no fallback
 		return nil
 	}
 	return err

@@ -8,7 +8,6 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/cmd/dona/internal/ship"
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -33,30 +32,27 @@ func conclusions(v *donav1.VariantStatus) string {
 	return strings.Join(all, " ")
 }
 
-func TestSentencesOfACurrentHostDecideNothing(t *testing.T) {
-	const holding = `state: STATE_ROLLING_OUT reason: "it is the canary" rollout {state: STATE_HOLDING `
-	for fromOlderHost, want := range map[string]string{
-		`state: STATE_HELD reason: "no rollout is planned"`:                                                         "",
-		`state: STATE_HELD reason: "waiting: its rollout has not started yet"`:                                      "waits",
-		`state: STATE_HELD reason: "waiting: a deployment runs; endpoint e is not healthy yet: status 503"`:         "waits starting",
-		`state: STATE_HELD outcome: OUTCOME_ROLLED_BACK reason: "it crashed at startup: exit status 1"`:             "crashed",
-		`state: STATE_RETIRED outcome: OUTCOME_ABORTED reason: "a later dona ship requested v3"`:                    "withdrawn",
-		`state: STATE_HELD outcome: OUTCOME_ABORTED reason: "x" rollout {reason: "a later dona ship requested v3"}`: "withdrawn",
-		`state: STATE_RETIRED outcome: OUTCOME_ABORTED reason: "x" rollout {reason: "aborted by an operator"}`:      "rejected",
-		holding + `alarm: "rollback of v2 is deferred until v1 can serve"}`:                                         "deferred",
-		holding + `alarm: "rollout of v2 exceeded its progress deadline of 10m0s"}`:                                 "",
+func TestOnlyTypedFieldsDecide(t *testing.T) {
+	const (
+		holding = `state: STATE_ROLLING_OUT cause: CAUSE_OTHER rollout {state: STATE_HOLDING `
+		aborted = `state: STATE_RETIRED outcome: OUTCOME_ABORTED `
+	)
+	for status, want := range map[string]string{
+		`state: STATE_HELD cause: CAUSE_OTHER reason: "waiting: its rollout has not started yet"`: "",
+		`state: STATE_HELD cause: CAUSE_QUEUED`:                                                   "waits",
+		`state: STATE_HELD cause: CAUSE_BLOCKED starting: true`:                                   "waits starting",
+		`state: STATE_HELD outcome: OUTCOME_ROLLED_BACK cause: CAUSE_CRASHED_AT_STARTUP`:          "crashed",
+		aborted + `cause: CAUSE_WITHDRAWN`:                                                        "withdrawn",
+		aborted + `cause: CAUSE_OTHER reason: "a later dona ship requested v3"`:                   "rejected",
+		holding + `typed_alarms {kind: KIND_DEFERRED}}`:                                           "deferred",
+		holding + `alarm: "rollback of v2 is deferred until v1 can serve"}`:                       "",
 	} {
 		v := &donav1.VariantStatus{}
-		if err := prototext.Unmarshal([]byte(fromOlderHost), v); err != nil {
+		if err := prototext.Unmarshal([]byte(status), v); err != nil {
 			t.Fatal(err)
 		}
-		if v = oldtexttest.Received(v); conclusions(v) != want {
-			t.Errorf("got %q, want %q, for %v", conclusions(v), want, v)
-		}
-		for seed := range oldtexttest.Seeds {
-			if scrambled := oldtexttest.Received(oldtexttest.Scrambled(v, seed)); conclusions(scrambled) != want {
-				t.Errorf("got %q, want %q, for %v", conclusions(scrambled), want, scrambled)
-			}
+		if got := conclusions(v); got != want {
+			t.Errorf("got %q, want %q, for %v", got, want, v)
 		}
 	}
 }
