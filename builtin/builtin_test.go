@@ -108,7 +108,7 @@ func TestEveryBuiltinHasAPage(t *testing.T) {
 	}
 }
 
-// A built-in takes precedence over an installed plugin, which may be older than the gate.
+// A built-in would take precedence over a plugin that a user has named compare.
 func TestTheNameCompareIsLeftToUsers(t *testing.T) {
 	for _, p := range builtin.All() {
 		if p.Name() == "compare" {

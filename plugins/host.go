@@ -107,7 +107,7 @@ func New(o Options) (*Host, error) {
 		if _, attached := o.Attached[id]; attached {
 			continue
 		}
-		if o.Plugins[id].OverrideBuiltin || predatesBuiltin(id, listed) {
+		if o.Plugins[id].OverrideBuiltin || replacesBuiltin(id, listed) {
 			h.plugins[id] = h.fromCatalog(id)
 			continue
 		}
@@ -119,9 +119,9 @@ func New(o Options) (*Host, error) {
 	return h, nil
 }
 
-// predatesBuiltin reports whether an installed plugin has a name that was free in the
-// first release. It keeps running without override_builtin.
-func predatesBuiltin(id ID, listed []ID) bool {
+// replacesBuiltin reports whether an installed plugin has one of the names that, as documented,
+// need no override_builtin.
+func replacesBuiltin(id ID, listed []ID) bool {
 	return (id.Name == "exec" || id.Name == "http-json") && slices.Contains(listed, id)
 }
 

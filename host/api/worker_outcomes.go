@@ -55,7 +55,7 @@ func (c *outcomeCall) receive() error {
 		if b.QueueId != 0 {
 			continue
 		}
-		// An older worker may keep the stream open, and expect each batch to have its effect.
+		// A worker without a queue ID may keep the stream open, and expect each batch to have its effect.
 		if err := c.take(); err != nil {
 			return err
 		}

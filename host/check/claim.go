@@ -377,15 +377,16 @@ func (c *claiming) lease(o *offer, id string) (task *Task, stays bool, err error
 			return nil, false, deleteCheck(c.tx, p, t)
 		}
 	}
-	legacy := c.own.Outside && !c.own.DetectsProtocol
-	if legacy && (upstream.Proxy{Protocol: give.Proxy.GetProtocol()}).SOCKS4() {
+	// detects_protocol is optional. A checker without it need not know SOCKS4, or try other protocols.
+	cannotDetect := c.own.Outside && !c.own.DetectsProtocol
+	if cannotDetect && (upstream.Proxy{Protocol: give.Proxy.GetProtocol()}).SOCKS4() {
 		if slices.Contains(t.Tried, c.Checker) {
 			return nil, true, nil
 		}
 		t.Tried = append(t.Tried, c.Checker) // other checkers need not wait for this one
 		return nil, true, saveCheck(c.tx, p, t)
 	}
-	t.HintOnly = legacy && give.Proxy.GetProtocolHint()
+	t.HintOnly = cannotDetect && give.Proxy.GetProtocolHint()
 	if t.Token != "" {
 		c.metrics.expired.Inc()
 	}

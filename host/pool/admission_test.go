@@ -224,7 +224,7 @@ func TestExcludedMajorityRecovers(t *testing.T) {
 func TestAddingACheckURLCausesNoOutage(t *testing.T) {
 	document := admissionDocument("", strings.Replace(plainRouting, "all", "site", 1))
 	c, ids := onEmbedded(t, document, 4)
-	c.find(ownership.Available, ids[:2]...) // as stored by an earlier release, without the new fields
+	c.find(ownership.Available, ids[:2]...) // without any results of check URLs
 	c.during(time.Minute, always(good))
 	c.publish(admissionDocument("", checkedRouting))
 	c.during(5*time.Minute, failing(aim), c.wantServing("site", 4))

@@ -142,7 +142,8 @@ func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
 	for i := range c.workers {
 		byID[c.workers[i].ID] = &c.workers[i]
 	}
-	legacy := slices.ContainsFunc(c.workers, func(w ownership.Worker) bool { return !w.SOCKS4 })
+	// accept_socks4 is optional, so a third-party worker may not support that protocol.
+	someLackSOCKS4 := slices.ContainsFunc(c.workers, func(w ownership.Worker) bool { return !w.SOCKS4 })
 	routed := map[string]bool{}
 	for i := range c.config.Routings {
 		r := &c.config.Routings[i]
@@ -157,7 +158,7 @@ func (c *census) upstreams(proxies stock) (upstreams []ownership.Upstream) {
 		}
 		idle, reserve := !configured.Enabled || configured.Shared || !routed[name], int(configured.ExtractReserve)
 		rest := proxies[name]
-		if legacy && slices.ContainsFunc(rest, isSOCKS4) { // fewer workers divide these
+		if someLackSOCKS4 && slices.ContainsFunc(rest, isSOCKS4) { // fewer workers divide these
 			socks4 := slices.DeleteFunc(slices.Clone(rest), func(s *statev1.ProxyState) bool { return !isSOCKS4(s) })
 			rest = slices.DeleteFunc(slices.Clone(rest), isSOCKS4)
 			keep := min(reserve, len(socks4))

@@ -238,7 +238,7 @@ func (p *Pool) Prepare(tx store.ReadTx, t *check.Task) (check.Ready, error) {
 			if t.Probe != poolconfig.DefaultProbe {
 				return check.Later, nil // another probe might ignore it
 			}
-			// An older probe rejects the unknown setting, which makes its check inconclusive.
+			// A probe that lacks the setting rejects it, which makes its check inconclusive.
 			config := &structpb.Struct{Fields: map[string]*structpb.Value{"expect_body": structpb.NewStringValue(body)}}
 			proto.Merge(config, t.Config)
 			t.Config = config

@@ -10,7 +10,7 @@ import (
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 )
 
-// Released workers ignore the grace period, so it must not change the checksum.
+// A worker may ignore the grace period, so it must not change the checksum.
 func TestOutageGraceIsSentOutsideTheChecksum(t *testing.T) {
 	const pool = `
 cluster: {id: c1}

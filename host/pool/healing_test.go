@@ -221,12 +221,12 @@ func TestBansReachOnlyWorkersThatAcceptThem(t *testing.T) {
 	x := w.join("w1")
 	w.publish(document + "    ban: {statuses: [429], duration: 1m}\n")
 	x.watch()
-	if old := x.next(); old.Routings[0].BanStatuses != nil || !bytes.Equal(old.Checksum, x.held.Checksum) {
-		t.Errorf("an older worker received %v", old)
+	if plain := x.next(); plain.Routings[0].BanStatuses != nil || !bytes.Equal(plain.Checksum, x.held.Checksum) {
+		t.Errorf("a worker without accept_bans received %v", plain)
 	}
 	x.stream = x.open(w.p, &controlplanev1.WatchSnapshotsRequest{WorkerId: x.id, SessionId: x.session, AcceptBans: true})
 	s := x.next()
 	if r, sum := s.Routings[0], digest.OfSnapshot(s); !slices.Equal(r.BanStatuses, []uint32{429}) || r.BanDuration.AsDuration() != time.Minute || !bytes.Equal(sum[:], s.Checksum) {
-		t.Errorf("a current worker received %v", s)
+		t.Errorf("a worker with accept_bans received %v", s)
 	}
 }

@@ -55,15 +55,15 @@ func (p *Pool) pruneDeferred(ctx context.Context) error {
 	return err
 }
 
-// fromSource reports whether a proxy is in the pool because its source listed it. Older
-// records have no listed_ms, but only a source can supply inline credentials.
+// fromSource reports whether a proxy is in the pool because its source listed it. A stored
+// record may lack listed_ms, but only a source can supply inline credentials.
 func fromSource(s *statev1.ProxyState) bool {
 	return s.State != ownership.Expired && s.State != ownership.Extracted &&
 		(s.ListedMs != 0 || strings.HasPrefix(s.SecretRef, inlinePrefix(s.Upstream)))
 }
 
-// deferred reports whether a proxy remains only until it is replaced. An older host that lists
-// it again updates listed_ms without clearing unlisted_ms.
+// deferred reports whether a proxy remains only until it is replaced. A stored unlisted_ms is void
+// if the proxy has been listed since.
 func deferred(s *statev1.ProxyState) bool {
 	return s.UnlistedMs != 0 && s.UnlistedMs >= s.ListedMs && fromSource(s)
 }

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// sessionCounts returns the sticky sessions in a worker's report, by proxy. Gateways up to 0.8.0
-// report none.
+// sessionCounts returns the sticky sessions in a worker's report, by proxy. A worker need not
+// report any.
 func sessionCounts(r *statev1.WorkerRuntime) map[string]uint32 {
 	var packed statev1.RuntimeCounters
 	if proto.Unmarshal(r.GetCounters(), &packed) != nil {

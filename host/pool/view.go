@@ -88,7 +88,7 @@ func (p *Pool) viewOf(tx store.ReadTx, c *crew, have *published) (*view, error) 
 	return v, nil
 }
 
-// omitBans makes a snapshot verifiable by a worker that predates ban statuses.
+// omitBans makes a snapshot verifiable by a worker that omits the optional accept_bans.
 func omitBans(s *controlplanev1.WorkerSnapshot) {
 	changed := false
 	for _, r := range s.Routings {

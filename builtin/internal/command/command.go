@@ -94,7 +94,7 @@ func (c Command) Expand(values map[string]string) (args []string, err error) {
 	}
 	for _, arg := range c.Args {
 		expanded, unknown := backend.Expand(arg, values, nil)
-		// Older versions installed other text in braces as a literal argument.
+		// An installed command may have other text in braces, which is a literal argument.
 		if match := external.Placeholder.FindString(expanded); unknown != nil && match != "" {
 			return nil, fmt.Errorf("command %s uses %s, which this kind of check does not provide", c.Name, match)
 		}

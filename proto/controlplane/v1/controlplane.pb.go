@@ -2558,7 +2558,7 @@ type ReportRuntimeResponse struct {
 	// Set only for a draining worker that still owns proxies. If it exits now, they stay
 	// unavailable until the host declares it dead.
 	OwnsProxies   bool `protobuf:"varint,4,opt,name=owns_proxies,json=ownsProxies,proto3" json:"owns_proxies,omitempty"`
-	KeepsTotals   bool `protobuf:"varint,5,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // as in RegisterWorkerResponse; a session can outlast an upgrade of the hosts
+	KeepsTotals   bool `protobuf:"varint,5,opt,name=keeps_totals,json=keepsTotals,proto3" json:"keeps_totals,omitempty"` // as in RegisterWorkerResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

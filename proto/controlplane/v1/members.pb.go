@@ -131,7 +131,7 @@ type Member struct {
 	Kind          Member_Kind            `protobuf:"varint,1,opt,name=kind,proto3,enum=controlplane.v1.Member_Kind" json:"kind,omitempty"`
 	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	InstanceId    string                 `protobuf:"bytes,3,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // empty if it reports none, like checkers up to 0.8.0
+	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // empty if it reports none
 	Zone          string                 `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`       // of a gateway
 	State         Member_State           `protobuf:"varint,6,opt,name=state,proto3,enum=controlplane.v1.Member_State" json:"state,omitempty"`
 	SeenAt        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"` // approximate for a checker without heartbeats

@@ -28,8 +28,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Lists gateways and external checkers, and tracks the ones that disappear. Hosts up to
-// 0.8.0 lack this service.
+// Lists gateways and external checkers, and tracks the ones that disappear.
 type MembersClient interface {
 	// Lists the gateways and then the external checkers, each by ID.
 	//
@@ -107,8 +106,7 @@ func (c *membersClient) CheckerHeartbeat(ctx context.Context, in *CheckerHeartbe
 // All implementations must embed UnimplementedMembersServer
 // for forward compatibility.
 //
-// Lists gateways and external checkers, and tracks the ones that disappear. Hosts up to
-// 0.8.0 lack this service.
+// Lists gateways and external checkers, and tracks the ones that disappear.
 type MembersServer interface {
 	// Lists the gateways and then the external checkers, each by ID.
 	//

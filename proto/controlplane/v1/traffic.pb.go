@@ -148,8 +148,8 @@ type GetTrafficResponse struct {
 	MoreRefusals uint32               `protobuf:"varint,8,opt,name=more_refusals,json=moreRefusals,proto3" json:"more_refusals,omitempty"` // known, but beyond limit
 	Series       []*TrafficPoint      `protobuf:"bytes,9,rep,name=series,proto3" json:"series,omitempty"`                                  // oldest first, without gaps; the last is incomplete
 	Step         *durationpb.Duration `protobuf:"bytes,10,opt,name=step,proto3" json:"step,omitempty"`                                     // of series: a minute or an hour
-	// Outcomes that are missing from the totals, because a worker's queue was full, an
-	// older host received them or the store lost writes. Each is at most one request.
+	// Outcomes that are missing from the totals, because a worker's queue was full or
+	// the store lost writes. Each is at most one request.
 	DroppedOutcomes uint64 `protobuf:"varint,11,opt,name=dropped_outcomes,json=droppedOutcomes,proto3" json:"dropped_outcomes,omitempty"`
 	// Requests reported by workers that send no client, bytes or failed requests. Their
 	// client is "(unknown)".

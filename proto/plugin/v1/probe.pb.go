@@ -34,7 +34,7 @@ type CheckRequest struct {
 	Url             string               `protobuf:"bytes,6,opt,name=url,proto3" json:"url,omitempty"`                                               // EGRESS, TARGET: the URL to fetch through the proxy
 	Timeout         *durationpb.Duration `protobuf:"bytes,7,opt,name=timeout,proto3" json:"timeout,omitempty"`                                       // a later success is rejected
 	ExpectStatus    []uint32             `protobuf:"varint,8,rep,packed,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"` // HTTP statuses that count as success; empty = 200 to 399
-	// Of the endpoint. Empty for a proxy, and from hosts and checkers up to 0.2.0.
+	// Of the endpoint. Empty for a proxy.
 	Service       string            `protobuf:"bytes,9,opt,name=service,proto3" json:"service,omitempty"`
 	Variant       string            `protobuf:"bytes,10,opt,name=variant,proto3" json:"variant,omitempty"`
 	Labels        map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`

@@ -11,8 +11,8 @@ const (
 	header = "# Written by dona setup, which keeps this file if you edit it.\n"
 )
 
-// The packaged host and proxy units have Type=exec, because a drop-in may run a wrapper or an
-// older program, which would never report readiness.
+// The packaged host and proxy units have Type=exec, because a drop-in may run a wrapper, which
+// would never report readiness.
 const notify = `[Service]
 Type=notify
 NotifyAccess=all

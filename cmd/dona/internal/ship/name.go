@@ -55,8 +55,7 @@ func (h History) Standing(v *donav1.VariantStatus) Standing {
 	return Replaced
 }
 
-// WithdrawalReason starts the reason with which a later command aborts a rollout. With hosts up to
-// 0.8.0, it is the only record of a withdrawal, so it must not change.
+// WithdrawalReason starts the reason with which a later command aborts a rollout.
 const WithdrawalReason = "a later dona ship requested "
 
 // Withdrawn reports whether a version's rollout was aborted only because of a later command, which is

@@ -20,7 +20,7 @@ const lastLines = 60
 // sample stands for any version.
 const sample = "VERSION"
 
-// template has the properties of the site's unit, which may be edited or from an earlier release.
+// template has the properties of the site's unit, which the user may have edited.
 type template struct {
 	user, home   string
 	uid, group   int

@@ -26,7 +26,7 @@ const (
 	maxMediaType = 100
 	halfLife     = 7 * 24 * time.Hour
 	lifetime     = 90 * 24 * time.Hour // after a page's last report
-	// assumedAddresses stands for the count that older proxies omit. They require two clients.
+	// assumedAddresses stands for a count that a report or a stored page omits. A page needs two clients to be reported.
 	assumedAddresses = 2
 )
 
@@ -216,7 +216,7 @@ func Origin(tx store.ReadTx, service string, listed ...string) (string, error) {
 
 func validPages(record *statev1.RememberedPages) (pages []*donav1.Page) {
 	for _, p := range record.Pages {
-		if valid(p.GetPage()) { // an older host accepted more
+		if valid(p.GetPage()) { // the rules may have become stricter since it was stored
 			pages = append(pages, p.Page)
 		}
 	}

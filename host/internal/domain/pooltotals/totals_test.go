@@ -173,7 +173,7 @@ func TestEachOutcomeCountsOnceOrIsReportedAsDropped(t *testing.T) {
 		{"repacked by a new session", 1, 3, 4, 0, 7, 0},
 		{"the queue was full", 1, 7, 1, 20, 8, 20},
 		{"a late copy", 1, 0, 5, 0, 8, 20},
-		{"an older host took three", 1, 11, 1, 20, 9, 23},
+		{"the store lost three", 1, 11, 1, 20, 9, 23},
 		{"restarted", 2, 0, 2, 0, 11, 23},
 		{"the old process resends", 1, 11, 1, 20, 11, 23},
 	} {
