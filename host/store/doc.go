@@ -1,7 +1,7 @@
 package store
 
-// Format 1 of the records and indexes that have no message of their own in proto/state/v1.
-// Released hosts share this data, so keep it compatible. Add new keys of this kind here.
+// The records and indexes that have no message of their own in proto/state/v1.
+// The previous release shares this data, so keep it compatible. Add new keys of this kind here.
 //
 // These records are as durable as the change that writes them. All but the journal are one
 // byte, and only their version counts.

@@ -24,10 +24,6 @@ const (
 	NoCredentials    Reason = "no_credentials" // the host has not loaded the credentials of a proxy
 	LeaseExpired     Reason = "expired"
 	Plugin           Reason = "plugin"
-	NoSteps          Reason = "no_steps"    // an old host ignored a rollout's schedule
-	NoSettings       Reason = "no_settings" // an old host ignored every setting of a policy
-	NoCompareGate    Reason = "no_compare_gate"
-	UnknownAction    Reason = "unknown_action"
 	NothingToCheck   Reason = "nothing_to_check" // the checker is registered, but no probe is configured
 
 	UnsupportedVersion Reason = "unsupported_version" // the call had no effect

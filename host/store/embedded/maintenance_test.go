@@ -109,7 +109,7 @@ func TestCheckpoint(t *testing.T) {
 	noError(t, err)
 	for _, at := range []int{0, os.Getpagesize()} {
 		if head, err := parseBoltHead(data[at:]); err != nil || head.freelist != noFreelist {
-			t.Errorf("older hosts would reject the meta page %+v: %v", head, err)
+			t.Errorf("a start without the checkpoint would reject the meta page %+v: %v", head, err)
 		}
 	}
 	noError(t, os.WriteFile(path, bytes.ReplaceAll(data, []byte("line 5000"), []byte("LINE 5000")), 0o600))
@@ -190,7 +190,7 @@ func TestBackupIncludesArchive(t *testing.T) {
 	}{
 		"full":            {full.Bytes(), BackupInfo{true, true, 1}, []string{"archived", "other"}},
 		"archive only":    {archive.Bytes(), BackupInfo{false, true, 1}, []string{"archived", "other"}},
-		"older host":      {plain.Bytes(), BackupInfo{Store: true}, []string{"other"}},
+		"plain store":     {plain.Bytes(), BackupInfo{Store: true}, []string{"other"}},
 		"archive cut off": {data: full.Bytes()[:plain.Len()], files: []string{"other"}},
 		"truncated":       {data: full.Bytes()[:full.Len()-1], files: []string{"other"}},
 		"corrupt segment": {data: bytes.ReplaceAll(full.Bytes(), []byte("archived"), []byte("Archived")), files: []string{"other"}},

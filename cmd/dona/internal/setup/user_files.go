@@ -12,7 +12,7 @@ import (
 )
 
 // Setup creates the files in /etc/dona once, and they then belong to the user. Those of a machine's
-// first run start with a copy of the generated values, as in version 0.4.0, because scripts read
+// first run start with a copy of the generated values, because scripts read
 // and edit them there. Such an inherited file stays as it is until one of those values changes,
 // and then loses that value, so that the generated one applies.
 

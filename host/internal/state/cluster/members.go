@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -162,33 +161,12 @@ func (n *Node) PeersWithin(tx store.ReadTx, d time.Duration) ([]*statev1.HostRec
 	return hostsWithin(tx, d, n.o.HostID)
 }
 
-// RunsRelease reports whether a live host runs one of the minor releases, such as "0.3".
-func RunsRelease(tx store.ReadTx, releases ...string) (bool, error) {
+// WithoutBoundaries lists the live hosts that ignore regions. One can join until the store's
+// format is raised.
+func WithoutBoundaries(tx store.ReadTx) (ids []string, _ error) {
 	hosts, err := hostsWithin(tx, memberGone, "")
 	for _, host := range hosts {
-		for _, release := range releases {
-			if strings.HasPrefix(strings.TrimPrefix(host.Version, "v"), release+".") {
-				return true, nil
-			}
-		}
-	}
-	return false, err
-}
-
-// WithoutAfterPromotion lists the live hosts that do not run checks after a promotion.
-func WithoutAfterPromotion(tx store.ReadTx) ([]string, error) {
-	return hostsWithout(tx, (*statev1.HostRecord).GetRunsAfterPromotion)
-}
-
-// WithoutBoundaries lists the live hosts that ignore regions.
-func WithoutBoundaries(tx store.ReadTx) ([]string, error) {
-	return hostsWithout(tx, (*statev1.HostRecord).GetEnforcesBoundaries)
-}
-
-func hostsWithout(tx store.ReadTx, has func(*statev1.HostRecord) bool) (ids []string, _ error) {
-	hosts, err := hostsWithin(tx, memberGone, "")
-	for _, host := range hosts {
-		if !has(host) {
+		if !host.EnforcesBoundaries {
 			ids = append(ids, host.Id)
 		}
 	}

@@ -107,8 +107,6 @@ func restoreWithHost(ctx context.Context, backup *os.File, configFile string) (r
 	}
 	problem := cmp.Or(strings.TrimSpace(stderr.String()), err.Error())
 	switch cmd.ProcessState.ExitCode() {
-	case cliapp.ExitUsage:
-		return result, cliapp.Failf("STORE", "restore: %s is too old for --config; upgrade it", program)
 	case cliapp.ExitConfig:
 		return result, cliapp.Configf("--config: %s", problem)
 	case cliapp.ExitRefused:
