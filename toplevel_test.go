@@ -15,7 +15,7 @@ func TestTopLevel(t *testing.T) {
 	}
 	allowed := []string{
 		"builtin", "cmd", "docs", "examples", "host", "internal", "plugins", "proto", "sdk",
-		"LICENSE", "Makefile", "PLUGINS.md", "README.md", "buf.gen.yaml", "buf.yaml", "embed.go", "go.mod", "go.sum", "toplevel_test.go",
+		"CHANGELOG.md", "LICENSE", "Makefile", "PLUGINS.md", "README.md", "buf.gen.yaml", "buf.yaml", "embed.go", "go.mod", "go.sum", "toplevel_test.go",
 	}
 	for name := range strings.FieldsSeq(string(names)) {
 		if !strings.HasPrefix(name, ".") && !slices.Contains(allowed, name) {

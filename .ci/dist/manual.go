@@ -1,9 +1,6 @@
 package main
 
 import (
-	_ "embed"
-	"fmt"
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -11,40 +8,14 @@ import (
 	"strings"
 )
 
-//go:embed moved-pages.txt
-var movedPages string
-
-// addManual adds the manual, and the examples and .proto files that it links to. Installed units
-// and released programs name pages that have moved, so each old path gets a page with a link.
+// addManual adds the manual, and the examples and .proto files that it links to.
 func (t tree) addManual(dir string) error {
-	for _, name := range []string{"README.md", "PLUGINS.md", "docs"} {
+	for _, name := range []string{"README.md", "CHANGELOG.md", "PLUGINS.md", "docs"} {
 		if err := t.add(path.Join(dir, name), name); err != nil {
 			return err
 		}
 	}
-	if err := t.addLinkedSources(dir); err != nil {
-		return err
-	}
-	for line := range strings.Lines(movedPages) {
-		if strings.HasPrefix(line, "#") {
-			continue
-		}
-		from, to, _ := strings.Cut(strings.TrimSpace(line), " ")
-		err := fs.WalkDir(os.DirFS("docs"), to, func(page string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() {
-				return err
-			}
-			old := from + page[len(to):]
-			up := strings.Repeat("../", strings.Count(old, "/"))
-			text := fmt.Appendf(nil, "This page is now [%s](%s). The [index](%sREADME.md) lists all pages.\n", page, up+page, up)
-			t[path.Join(dir, "docs", old)] = entry{data: text}
-			return nil
-		})
-		if err != nil {
-			return fmt.Errorf("moved-pages.txt: %w", err)
-		}
-	}
-	return nil
+	return t.addLinkedSources(dir)
 }
 
 // addLinkedSources adds the .proto files, and the examples without their tests and without what

@@ -2,43 +2,11 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path"
 	"regexp"
 	"strings"
 	"testing"
 )
-
-func TestReleasedPagesKeepTheirPaths(t *testing.T) {
-	t.Chdir("../..")
-	files := tree{}
-	if err := files.addManual("."); err != nil {
-		t.Fatal(err)
-	}
-	upgrading, err := os.ReadFile("docs/operations/upgrading.md")
-	commits := regexp.MustCompile(`\b[0-9a-f]{40}\b`).FindAllString(string(upgrading), -1)
-	if len(commits) < 2 {
-		t.Fatalf("found the releases %v: %v", commits, err)
-	}
-	link := regexp.MustCompile(`\]\((.+?)\)`)
-	for _, commit := range commits[1:] { // the first release had no packages
-		names, err := exec.Command("git", "ls-tree", "-r", "--name-only", commit, "docs").Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for name := range strings.FieldsSeq(string(names)) {
-			file, ok := files[name]
-			if !ok {
-				t.Errorf("%s is no longer shipped; add it to moved-pages.txt", name)
-			}
-			for _, m := range link.FindAllStringSubmatch(string(file.data), -1) {
-				if files[path.Join(path.Dir(name), m[1])].source == "" {
-					t.Errorf("%s links to %s, which is not a page", name, m[1])
-				}
-			}
-		}
-	}
-}
 
 func TestManualIncludesDeploymentFiles(t *testing.T) {
 	t.Chdir("../..")
@@ -50,6 +18,9 @@ func TestManualIncludesDeploymentFiles(t *testing.T) {
 		if files[path.Join(deployDir, name)].source == "" {
 			t.Errorf("the manual refers to %s, which is not shipped with it", name)
 		}
+	}
+	if files["CHANGELOG.md"].source == "" {
+		t.Error("the changelog is not shipped with the manual")
 	}
 }
 

@@ -117,13 +117,13 @@ func TestManualLinksFindsProblems(t *testing.T) {
 	}
 }
 
-var pageMention = regexp.MustCompile(`(docs/[\w/.-]+\.md|PLUGINS\.md)(?:#([\w-]+))?`)
+var pageMention = regexp.MustCompile(`(docs/[\w/.-]+\.md|CHANGELOG\.md|PLUGINS\.md)(?:#([\w-]+))?`)
 
 // TestPagesNamedOutsideTheManualExist covers messages, comments, units, alerts and the chart.
 func TestPagesNamedOutsideTheManualExist(t *testing.T) {
 	mentions := 0
 	for _, name := range sourceFiles(t, os.DirFS("."), "") {
-		// The protocol baseline has the comments of the last release.
+		// The protocol baseline has the comments of the previous release.
 		if path.Ext(name) == ".md" || name == "proto/baseline.binpb" || name == "internal/repocheck/links_test.go" {
 			continue
 		}

@@ -42,7 +42,7 @@ const killWorkerForMemory = `cgroup=/sys/fs/cgroup$(systemctl show --value -p Co
 type recovery struct{ *machine }
 
 // TestWebsiteRecovery checks which exits the application's unit restarts after, on a machine that
-// was set up with the unit of version 0.4.0.
+// was set up with a stored unit that dona setup must repair.
 func TestWebsiteRecovery(t *testing.T) {
 	r := recovery{newOfflineMachine(t)}
 	for _, stage := range []struct {

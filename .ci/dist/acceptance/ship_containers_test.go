@@ -83,7 +83,7 @@ func (s *shop) uncaughtError(t *testing.T) {
 	s.sh(t, "dona rollout accept web --difference uncaught --variant "+name)
 }
 
-// ownWorker is the unit that the guide of version 0.7.0 had its users write.
+// ownWorker is a unit that a user has written in place of dona setup --worker.
 const ownWorker = `[Unit]
 BindsTo=web@%i.service
 After=web@%i.service

@@ -4,40 +4,30 @@ package acceptance
 
 import (
 	"flag"
-	"path/filepath"
 	"strings"
 	"testing"
 )
 
-var releases = flag.String("releases", "", "directory in which make compat has built the releases, for TestUpgradedServer")
+var previous = flag.String("previous", "", "directory of the previous release's programs, from .ci/compat previous, for TestUpgradedServer")
 
-// TestUpgradedServer sets up a machine with the programs and units of a release, installs the
-// package and repeats the setup.
+// TestUpgradedServer sets up a machine with the programs and units of the previous release, installs
+// the package and repeats the setup.
 func TestUpgradedServer(t *testing.T) {
-	if *releases == "" {
-		t.Skip("requires -releases")
+	if *previous == "" {
+		t.Skip("requires -previous")
 	}
-	for version, commit := range map[string]string{
-		"0.4.0": "9ab8ac8a73581b1d6e481f3c5205b37ef8f54cbc",
-		"0.5.0": "029097719a1ee8cdbed1b464dd07f4931d4487ce",
-		"0.6.0": "252f0afb864f25a473c557b0fbc97efe5221ea61",
-		"0.7.0": "13c0154dc3f0e4e71822a59646fe7dfcd9297e0c",
-		"0.8.0": "51c0b2805271691221611656287fc79a68950138",
-	} {
-		t.Run(version, func(t *testing.T) { testUpgrade(t, version, commit) })
-		t.Run(version+" ship", func(t *testing.T) { testShipAfterUpgrade(t, version, commit) })
-		if version >= "0.7.0" {
-			t.Run(version+" versions", func(t *testing.T) { testShippedVersions(t, commit) })
-		}
-	}
+	t.Run("setup", testUpgrade)
+	t.Run("ship", testShipAfterUpgrade)
+	t.Run("versions", testShippedVersions)
 }
 
 const oldSetup = "dona setup web --listen 127.0.0.1:8080 --health / --start v1 -- python3 -m http.server -b 127.0.0.1 {port}"
 
-func newReleasedMachine(t *testing.T, commit string) *machine {
+func newReleasedMachine(t *testing.T) *machine {
 	m := newOfflineMachine(t)
-	bin := filepath.Join(*releases, commit, "bin")
-	local.run(t, "cp", bin+"/dona", bin+"/dona-host", m.dir+"/share/")
+	releases := strings.Fields(readFile(t, root+"/cmd/internal/compat/testdata/releases.txt"))
+	commit := releases[len(releases)-1]
+	local.run(t, "cp", *previous+"/dona", *previous+"/dona-host", m.dir+"/share/")
 	m.sh(t, "dpkg --install dodona_*.deb; mv dona dona-host /usr/bin/")
 	for _, unit := range []string{"dona-host.service", "dona-proxy.service", "dona-run@.service"} {
 		m.write(t, "/usr/lib/systemd/system/"+unit, local.run(t, "git", "show", commit+":examples/deploy/systemd/"+unit))
@@ -48,26 +38,21 @@ func newReleasedMachine(t *testing.T, commit string) *machine {
 }
 
 // testShipAfterUpgrade neither repeats the setup nor restarts the release's host.
-func testShipAfterUpgrade(t *testing.T, version, commit string) {
-	m := newReleasedMachine(t, commit)
+func testShipAfterUpgrade(t *testing.T) {
+	m := newReleasedMachine(t)
 	awaitPage := func(want string) { m.await(t, want, "curl", "-fsS", "http://127.0.0.1:8080/app.js") }
 	m.sh(t, "dpkg --install dodona_*.deb; mkdir build; echo shipped >build/app.js; dona ship web build --skip-checks test")
 	awaitPage("shipped")
 
-	const changeSetting = "echo KEY=1 | dona ship web --env-file - --skip-checks test --no-fallback"
-	if version == "0.4.0" {
-		m.fails(t, changeSetting, "update it with: dona setup web")
-		m.sh(t, "dona setup web")
-	}
-	m.sh(t, changeSetting)
+	m.sh(t, "echo KEY=1 | dona ship web --env-file - --skip-checks test --no-fallback")
 	m.awaitVersions(t, strings.TrimSpace(m.sh(t, "dona status web --stable")))
 	m.sh(t, "dona ship web --back=v1")
 	awaitPage("start()")
 }
 
 // testShippedVersions has the release's own dona ship install two versions.
-func testShippedVersions(t *testing.T, commit string) {
-	m := newReleasedMachine(t, commit)
+func testShippedVersions(t *testing.T) {
+	m := newReleasedMachine(t)
 	awaitPage := func(want string) { m.await(t, want, "curl", "-fsS", "http://127.0.0.1:8080/app.js") }
 	names := map[string]string{}
 	for _, version := range []string{"older", "newer"} {
@@ -89,25 +74,20 @@ func testShippedVersions(t *testing.T, commit string) {
 	m.exits(t, 0, "dona status web", "worker queue runs "+names["older"])
 }
 
-func testUpgrade(t *testing.T, version, commit string) {
+func testUpgrade(t *testing.T) {
 	const (
 		request  = "curl -fsS -D- -H 'Accept-Encoding: gzip' -o /dev/null -w '%{size_download} bytes' http://127.0.0.1:8080/app.js"
 		settings = "cat /etc/dona/{web,dona-proxy}.env /var/lib/dona/dona.yaml; systemctl show -p InvocationID dona-host web@v1; dona export web"
+		response = "Content-Encoding: gzip"
 	)
-	// Since 0.6.0, the setup of a new machine turns on compression and the other optional flags.
-	hasOptions := version != "0.4.0" && version != "0.5.0"
-	response, advice := "9000 bytes", 1
-	if hasOptions {
-		response, advice = "Content-Encoding: gzip", 0
-	}
-	m := newReleasedMachine(t, commit)
+	m := newReleasedMachine(t)
 	m.await(t, response, "sh", "-c", request)
 	before := m.sh(t, settings)
 
 	m.sh(t, "dpkg --install dodona_*.deb")
 	for _, command := range []string{"dona setup web", oldSetup} {
-		if out := m.sh(t, command); strings.Count(out, "add --compress to") != advice || strings.Contains(out, "warning") {
-			t.Errorf("want %d lines of advice and no warning:\n%s", advice, out)
+		if out := m.sh(t, command); strings.Contains(out, "add --compress to") || strings.Contains(out, "warning") {
+			t.Errorf("want no advice and no warning:\n%s", out)
 		}
 	}
 	if after := m.sh(t, settings); after != before {
@@ -117,13 +97,10 @@ func testUpgrade(t *testing.T, version, commit string) {
 	m.await(t, response, "sh", "-c", request)
 	flags := m.sh(t, "systemctl show -p Environment dona-proxy web@v1")
 	for _, option := range []string{"--bake", "--compress", "--explore", "--last-drain-timeout"} {
-		if got := strings.Contains(flags, option); got != hasOptions {
-			t.Errorf("%s is set after the upgrade: %t, want %t", option, got, hasOptions)
+		if !strings.Contains(flags, option) {
+			t.Errorf("the upgrade has removed %s", option)
 		}
 	}
-
-	m.sh(t, `sed -i 's/^PROXY_ARGS="/&--compress /' /etc/dona/dona-proxy.env; systemctl restart dona-proxy`)
-	m.await(t, "Content-Encoding: gzip", "sh", "-c", request)
 
 	// A move requires the name of a stopped version that has never had a rollout.
 	m.sh(t, "systemctl stop web@v1; systemctl restart dona-host")

@@ -2,7 +2,7 @@
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join, posix } from "node:path";
 
-const published = ["README.md", "PLUGINS.md", "examples/README.md", "docs"];
+const published = ["README.md", "CHANGELOG.md", "PLUGINS.md", "examples/README.md", "docs"];
 const commentLine = /^<!--.*-->$/gm;
 
 export function isPage(name) {
