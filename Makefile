@@ -22,7 +22,7 @@ export GOLANGCI_LINT_CACHE := $(or $(LINT_CACHE),$(CURDIR)/$(CACHE)/golangci-lin
 SERVERS    := redis-server redis-sentinel prometheus
 TEST_TOOLS := $(SERVERS) actionlint caddy check_http flake8 mypy pebble postgres protoc python3-aiohttp python3-certifi python3-django python3-grpcio python3-httpx python3-psycopg python3-psycopg2 python3-pymysql python3-redis python3-requests chromium curl danted gh git gunicorn influxd ip java jq microsocks nginx node npm openssl php promtool python3 ruby squid systemd-socket-activate tinyproxy tmux uwsgi_python3 valkey-sentinel valkey-server victoria-metrics
 KUBE_TOOLS := etcd helm ip kube-apiserver kube-controller-manager kubectl redis-server traefik victoria-metrics
-COMPAT_TOOLS := chromium curl helm ip node npm openssl pebble prometheus python3 python3-grpcio redis-server unshare
+COMPAT_TOOLS := chromium curl ip openssl pebble prometheus python3 redis-server unshare
 DIST_TOOLS := curl git helm ip openssl redis-server rpm runc setpriv systemd-analyze umoci
 SHIP_TOOLS := curl dbus-daemon ip python3 setpriv systemd-analyze
 SETUP_TOOLS := chromium curl dbus-daemon git gunicorn ip openssl pebble python3-django setpriv systemd-analyze
@@ -161,25 +161,13 @@ soak-ci: ## run the soak test with fixed seeds that have every kind of action
 	@$(MAKE) --no-print-directory soak SEED=cover
 
 .PHONY: api-check
-api-check: ## check the exported Go API against the newest release; accepts RELEASES=all
+api-check: ## check the supported Go packages against the previous release
 	@.ci/compat api
 
 .PHONY: compat
-compat: api-check ## open every release's stored data, and test with the newest one's programs; accepts RELEASES=all
+compat: api-check ## open every release's saved data; run the previous one's guides, and upgrade from it
 	@.ci/install $(COMPAT_TOOLS) || true
 	@.ci/compat
-	@.ci/compat released-tests -short
-
-.PHONY: compat-all
-compat-all: ## like compat, but with the programs of every release
-	@$(MAKE) --no-print-directory compat RELEASES=all
-
-.PHONY: compat-full
-compat-full: tools ## like compat-all, but also run the last release's system tests
-	@.ci/install $(COMPAT_TOOLS) || true
-	@RELEASES=all .ci/compat api
-	@RELEASES=all .ci/compat
-	@.ci/compat released-tests
 
 .PHONY: test-dist
 test-dist: dist-quick ## install and run the packages and the image; requires root on Debian; RELEASE=1 uses the release compiler flags
@@ -222,7 +210,7 @@ test-guides: dist-quick ## follow the website and Kubernetes guides with real si
 
 # .ci/run installs the tools of its TARGETS first, so that no package changes under a running test.
 # It also downloads the Go modules then, because a download can time out in its low-priority steps.
-TARGET_TOOLS = $(if $(filter compat compat-all,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
+TARGET_TOOLS = $(if $(filter compat,$(TARGETS)),$(COMPAT_TOOLS)) $(if $(filter test-kubernetes,$(TARGETS)),$(KUBE_TOOLS)) \
   $(if $(filter test-dist,$(TARGETS)),$(DIST_TOOLS)) $(if $(filter test-setup,$(TARGETS)),$(SETUP_TOOLS)) \
   $(if $(filter test-ship,$(TARGETS)),$(SHIP_TOOLS))
 
@@ -281,7 +269,7 @@ lint: api-check lint-conditions ## run lint-conditions, gofmt, go vet, the linte
 	flake8 --max-line-length 100 $$(git ls-files '*.py')
 	mypy --strict --disable-error-code import --follow-imports skip --cache-dir $(CACHE)/mypy $$(git ls-files '*.py' ':!cmd/internal/systest/verdict/testdata/*' ':!.ci/dist/acceptance/testdata/photos/*')
 	$(GO) -C cmd/internal/bench vet ./...
-	$(GO) -C .ci/tools test ./conditions
+	$(GO) -C .ci/tools test ./conditions ./apicheck
 	lint=$$(.ci/linter); for module in . cmd/dona-kube .ci/dist; do \
 	  (cd $$module && "$$lint" run ./... && "$$lint" run --enable-only errcheck --new-from-rev $(ERRCHECK_SINCE) ./...); \
 	done
@@ -343,7 +331,7 @@ proto-check: buf ## check that generated code is current and the protocol is com
 	$(BUF) breaking --against proto/baseline.binpb
 
 .PHONY: proto-baseline
-proto-baseline: buf ## record the protocol baseline for a release
+proto-baseline: buf ## record the protocol of a release as the baseline
 	$(BUF) build -o proto/baseline.binpb
 
 .PHONY: buf

@@ -50,7 +50,7 @@ jobs:
           git config --global --add safe.directory '*'
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the compatibility checks build earlier releases
+          fetch-depth: 0 # the compatibility checks build the previous release
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod

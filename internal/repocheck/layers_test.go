@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// hostLayers lists the directories of host/internal from the top layer down. The released
-// packages directly under host cannot move, so each layer names its own.
+// hostLayers lists the directories of host/internal from the top layer down. Each layer also
+// names its packages directly under host.
 var hostLayers = []struct {
-	name     string
-	released []string
+	name   string
+	public []string
 }{
 	{"testing", nil},
 	{"wiring", []string{".", "telemetry"}},
@@ -27,7 +27,7 @@ func layerOf(dir string) int {
 	}
 	top := strings.Split(dir+"/.", "/")[1]
 	for i, layer := range hostLayers {
-		if below(dir, "host/internal/"+layer.name) || slices.Contains(layer.released, top) {
+		if below(dir, "host/internal/"+layer.name) || slices.Contains(layer.public, top) {
 			return i
 		}
 	}

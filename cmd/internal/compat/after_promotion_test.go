@@ -25,7 +25,7 @@ echo "sales work"
 
 // storeCheckAfterPromotion promotes v2 of the service till, with a check that keeps running. Only
 // that check keeps v1. The returned function checks that it continues.
-func (d *deployment) storeCheckAfterPromotion(released version) (check func()) {
+func (d *deployment) storeCheckAfterPromotion() (check func()) {
 	d.dona("plugin cluster install --key signing.key --exec sales", d.Write("sales.sh", salesScript))
 	d.enroll("--service till", "till")
 	d.servePages(released, "till", "v1", nil)

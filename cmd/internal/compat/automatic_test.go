@@ -14,12 +14,9 @@ import (
 // storeAutomaticServices creates one service with dona run and one from a file without a
 // gate. The returned function checks that their next rollouts use the gate that the release
 // gave them.
-func (d *deployment) storeAutomaticServices(released version) (check func()) {
+func (d *deployment) storeAutomaticServices() (check func()) {
 	services := []string{"created", "applied"}
-	gates := map[string]string{"created": "sequential", "applied": "sequential"}
-	if since040(released) {
-		gates["created"] = "compare"
-	}
+	gates := map[string]string{"created": "compare", "applied": "sequential"}
 	providers := map[string]string{"sequential": "sequential", "compare": "dona-compare"}
 	run := func(v version, service, variant string) {
 		// The instance only has to listen, and a proxy does.

@@ -33,9 +33,9 @@ rollout:
   accept: ["not-found:GET /offers"]
 `
 
-// startBake promotes a version that fails at one path, and whose removed page is on the accept list.
+// startBake promotes a version that fails at /broken, and whose removed page is on the accept list.
 // Its bake then waits for a visitor to post a comment.
-func (d *deployment) startBake(released version, brokenPath string) (proxy string) {
+func (d *deployment) startBake() (proxy string) {
 	t := d.t
 	d.enroll("--service blog", "blog")
 	d.retry("apply -f", d.Write("blog.yaml", blogFile))
@@ -50,7 +50,7 @@ func (d *deployment) startBake(released version, brokenPath string) (proxy strin
 		time.Sleep(time.Second)
 	}
 
-	d.servePages(released, "blog", "v2", map[string]int{"/offers": http.StatusNotFound, brokenPath: http.StatusInternalServerError})
+	d.servePages(released, "blog", "v2", map[string]int{"/offers": http.StatusNotFound, "/broken": http.StatusInternalServerError})
 	systest.Within(t, 2*patience, func() error {
 		sendRequests(t, proxy, 20)
 		if rollout := d.blogStatus().GetRollout(); !awaitsComment(rollout.GetBake()) {
@@ -66,9 +66,9 @@ func (d *deployment) blogStatus() *donav1.StatusReply {
 }
 
 // storeBake starts a bake. The returned function checks its accept list, and that it continues.
-func (d *deployment) storeBake(released version) (check func()) {
+func (d *deployment) storeBake() (check func()) {
 	t := d.t
-	proxy := d.startBake(released, "/broken")
+	proxy := d.startBake()
 	records := func() map[string]proto.Message {
 		got := d.blogStatus()
 		bake := got.GetRollout().GetBake()
@@ -99,11 +99,6 @@ func (d *deployment) storeBake(released version) (check func()) {
 			}
 			return nil
 		})
-		// From 0.7.0, a proxy uses the fallback only when the host allows it, which a restored one
-		// does not until the operator has confirmed its state.
-		if d.restored && since070(released) {
-			d.dona("store release")
-		}
 		systest.UntilWithin(t, patience, "the fallback serves a page that fails", func() bool {
 			body, err := get(http.DefaultClient, "http://"+proxy+"/broken")
 			must(t, err)
@@ -112,75 +107,17 @@ func (d *deployment) storeBake(released version) (check func()) {
 	}
 }
 
-// After three failed writes in a bake, 0.6.0 gives the fallback a turn with all traffic. The current
-// host must return the traffic to the promoted version, through the proxy that is still running.
-func TestUpgradeDuringTurn(t *testing.T) {
-	hasTurns := func(v version) bool { return v.name == "0.6.0" }
-	eachReleaseIf(t, hasTurns, func(t *testing.T, released version) {
-		d := newDeployment(t, released, "embedded")
-		d.startHost(released)
-		proxy := d.startBake(released, "/comments")
-		awaitVariant(t, proxy, page("v2"))
-		for range 3 {
-			time.Sleep(2 * time.Second)
-			postComment(t, proxy)
-		}
-		awaitVariant(t, proxy, page("v1"))
-		before := d.blogStatus().GetRollout()
-		d.stopHost()
-		awaitVariant(t, proxy, page("v1"))
-
-		d.cli = current
-		d.startHost(current)
-		d.dona("store check")
-		d.awaitEndpoints("blog", 2)
-		awaitVariant(t, proxy, page("v2"))
-		for range 10 { // the stored failures must not move the traffic again
-			time.Sleep(time.Second)
-			body, err := get(http.DefaultClient, "http://"+proxy)
-			must(t, err)
-			if string(body) != page("v2") {
-				t.Fatalf("the traffic has left v2: %s", body)
-			}
-		}
-		after := d.blogStatus().GetRollout()
-		if after.GetId() != before.GetId() || after.GetState() != donav1.RolloutStatus_STATE_PROMOTED {
-			t.Errorf("the promotion no longer stands: %v", after)
-		}
-		bake := after.GetBake()
-		if bake.GetFallback() != "v1" || bake.GetDeadlineUnix() != before.GetBake().GetDeadlineUnix() || !awaitsComment(bake) {
-			t.Errorf("the bake has changed from %v to %v", before.GetBake(), bake)
-		}
-		d.dona("rollout rollback blog --to v1")
-		awaitVariant(t, proxy, page("v1"))
-	})
-}
-
-// A proxy of 0.6.0 cannot test a route, so the current host has no proof against a version whose writes fail.
-func TestWarningNamesAProxyThatCannotTest(t *testing.T) {
-	isLastWithoutTests := func(v version) bool { return v.name == "0.6.0" }
-	eachReleaseIf(t, isLastWithoutTests, func(t *testing.T, released version) {
-		d := newDeployment(t, current, "embedded")
-		d.startHost(current)
-		proxy := d.startBake(released, "/comments")
-		awaitVariant(t, proxy, page("v2"))
-		systest.Within(t, patience, func() error {
-			postComment(t, proxy)
-			warnings := strings.Join(d.blogStatus().GetRollout().GetWarnings(), "\n")
-			if strings.Contains(warnings, "a test is running") {
-				t.Fatalf("a warning promises a test: %s", warnings)
-			}
-			if !strings.Contains(warnings, "too old; upgrade it to 0.7.0") {
-				return fmt.Errorf("no warning names the upgrade: %s", warnings)
-			}
-			t.Log(warnings)
-			return nil
-		})
-	})
-}
-
 func awaitsComment(bake *donav1.BakeStatus) bool {
 	return strings.Contains(bake.GetUnproven(), "including 1 write")
+}
+
+// sendRequests sends requests without a cookie, and accepts any status.
+func sendRequests(t *testing.T, proxy string, n int) {
+	t.Helper()
+	for range n {
+		_, err := browse(proxy, "navigate", nil)
+		must(t, err)
+	}
 }
 
 func postComment(t *testing.T, proxy string) {
@@ -192,7 +129,7 @@ func postComment(t *testing.T, proxy string) {
 
 // storePictures has a rehearsal with the browser stop a version. The returned function checks that
 // its evidence still has the screenshots.
-func (d *deployment) storePictures(released version) (check func()) {
+func (d *deployment) storePictures() (check func()) {
 	if _, err := browser.Find(); err != nil {
 		d.t.Log("missing tool: chromium") // fails the run in CI; the other records are still checked
 		return func() {}

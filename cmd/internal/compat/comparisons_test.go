@@ -20,7 +20,7 @@ import (
 // storeComparisons leaves three records of the compare gate, for variants that return 404: the
 // history of a rollback (v2), the evidence of a rollout in progress (v3), and a difference that
 // is accepted for a later one (v4). The returned function checks them.
-func (d *deployment) storeComparisons(released version) (check func()) {
+func (d *deployment) storeComparisons() (check func()) {
 	t := d.t
 	d.enroll("--service pages", "pages")
 	d.serve("pages", "v1", "pages")

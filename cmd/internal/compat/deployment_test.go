@@ -1,8 +1,7 @@
 //go:build compat
 
-// Package compat tests the current programs against those of every release. make compat builds
-// the newest release and opens saved data of the others, and make compat RELEASES=all builds them all.
-// Every connection to a host uses mTLS.
+// Package compat tests that the current programs open the saved data of every release, run the
+// guides of the previous release, and upgrade from it. Run it with make compat, which builds that release.
 package compat
 
 import (
@@ -38,8 +37,6 @@ type deployment struct {
 	httpAddress string
 	host        *systest.Process
 	cli         version // used by the dona method
-
-	gatewayAdmin string // the admin address of the gateway from startGateway
 }
 
 // newDeployment initializes a host directory with the programs of v. It does not
@@ -101,8 +98,7 @@ func (d *deployment) stopHost() {
 	}
 }
 
-// retry repeats a CLI command while the host or a plugin is unavailable, which released
-// CLIs do not do themselves. Any other error fails the test.
+// retry repeats a CLI command while a plugin is still starting. Any other error fails the test.
 func (d *deployment) retry(command string, args ...string) {
 	d.t.Helper()
 	systest.Within(d.t, patience, func() error {
@@ -161,10 +157,7 @@ func (d *deployment) expectRevoked(identityDir, address string) {
 
 // verification is the output of dona attest verify.
 type verification struct {
-	FirstSeq  int `json:"first_seq"`
-	Decisions []any
-	Evidence  int
-	Missing   int `json:"missing_evidence"`
+	FirstSeq int `json:"first_seq"`
 }
 
 // verifyAttestation fails unless the report is valid and continues the chain

@@ -57,9 +57,8 @@ func (d *deployment) configurePool() {
 func (d *deployment) startGateway(v version) *http.Client {
 	d.t.Helper()
 	address := d.Address()
-	d.gatewayAdmin = d.Address()
 	d.start(v.program("proxy-gateway"), "-control-plane", d.address, "-cluster-id", "east", "-worker-id", "gw-1",
-		"-instance-id", "gw-1a", "-listen", address, "-admin-listen", d.gatewayAdmin, "-config", d.Write("gateway.yaml", gatewayConfig))
+		"-instance-id", "gw-1a", "-listen", address, "-admin-listen", d.Address(), "-config", d.Write("gateway.yaml", gatewayConfig))
 	return &http.Client{Timeout: patience, Transport: &http.Transport{
 		Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: address}), DisableKeepAlives: true,
 	}}

@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/cmd/internal/systest/shell"
 	"github.com/dodona-project/dodona/internal/systest"
 )
 
 var (
-	shellBlock     = regexp.MustCompile("(?ms)^```sh\n(.*?)^```")
 	documentedPort = regexp.MustCompile(`\b(639\d|76[01]\d|9090)\b`)
 	insecureTLS    = regexp.MustCompile(`curl.* (-\w*k|--insecure)|insecure_skip_verify`)
 )
@@ -34,7 +34,8 @@ type guide struct {
 	steps  int
 }
 
-func newGuide(t *testing.T, v version) *guide {
+// newGuide follows the manual of one version with the programs of another, v.
+func newGuide(t *testing.T, manual, v version) *guide {
 	t.Helper()
 	for _, tool := range []string{"curl", "prometheus", "redis-server", "redis-cli"} {
 		if _, err := exec.LookPath(tool); err != nil {
@@ -43,29 +44,28 @@ func newGuide(t *testing.T, v version) *guide {
 	}
 	var pages []string
 	for _, name := range []string{"production.md", "availability.md", "backup.md", "upgrading.md"} {
-		page, err := os.ReadFile("../../../docs/operations/" + name)
-		must(t, err)
-		if command := insecureTLS.Find(page); command != nil {
+		page := manual.page(t, "docs/operations/"+name)
+		if command := insecureTLS.FindString(page); command != "" {
 			t.Fatalf("%s turns off TLS verification: %s", name, command)
 		}
-		pages = append(pages, string(page))
+		pages = append(pages, page)
 	}
 	g := &guide{deployment: &deployment{System: systest.New(t, ""), t: t, cli: v}, pages: pages, ports: map[string]string{}}
-	shell := exec.Command("bash", "-e", "-o", "pipefail")
-	shell.Dir, shell.Env, shell.SysProcAttr = g.Path(), g.Env, &syscall.SysProcAttr{Setpgid: true}
+	bash := exec.Command("bash", "-e", "-o", "pipefail")
+	bash.Dir, bash.Env, bash.SysProcAttr = g.Path(), g.Env, &syscall.SysProcAttr{Setpgid: true}
 	var err error
-	g.stdin, err = shell.StdinPipe()
+	g.stdin, err = bash.StdinPipe()
 	must(t, err)
-	stdout, err := shell.StdoutPipe()
+	stdout, err := bash.StdoutPipe()
 	must(t, err)
-	must(t, shell.Start())
-	g.stdout, g.kill = bufio.NewScanner(stdout), func() { _ = syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
+	must(t, bash.Start())
+	g.stdout, g.kill = bufio.NewScanner(stdout), func() { _ = syscall.Kill(-bash.Process.Pid, syscall.SIGKILL) }
 
 	g.address = g.local("127.0.0.1:7600,127.0.0.1:7610")
-	g.Env = append([]string{"DONA_HOST=" + g.address, "DONA_BOOTSTRAP=" + g.local("127.0.0.1:7601"), "DONA_IDENTITY=" + g.Path("a/admin/operator")}, shell.Env...)
+	g.Env = append([]string{"DONA_HOST=" + g.address, "DONA_BOOTSTRAP=" + g.local("127.0.0.1:7601"), "DONA_IDENTITY=" + g.Path("a/admin/operator")}, bash.Env...)
 	t.Cleanup(func() {
 		g.kill()
-		_ = shell.Wait()
+		_ = bash.Wait()
 		for step := 1; t.Failed() && step <= g.steps; step++ {
 			t.Logf("%s\n%s", g.read(fmt.Sprint(step, ".sh")), g.read(fmt.Sprint(step, ".out")))
 		}
@@ -110,36 +110,47 @@ func (g *guide) sh(script string) string {
 	return g.read(fmt.Sprint(g.steps, ".out"))
 }
 
-// section returns the text between a heading or page title and the next heading.
-func (g *guide) section(heading string) string {
-	g.t.Helper()
+// commandsUnder returns the shell blocks between a heading or page title and the next heading.
+func commandsUnder(t *testing.T, pages []string, heading string) string {
+	t.Helper()
 	var found []string
-	for _, page := range g.pages {
+	for _, page := range pages {
 		found = append(found, strings.Split(page, "# "+heading+"\n")[1:]...)
 	}
 	if len(found) != 1 {
-		g.t.Fatalf("the pages have %d headings %q, want 1", len(found), heading)
+		t.Fatalf("the pages have %d headings %q, want 1", len(found), heading)
 	}
 	section, _, _ := strings.Cut(found[0], "\n##")
-	return section
+	var script strings.Builder
+	for _, block := range shell.Block.FindAllStringSubmatch(section, -1) {
+		script.WriteString(block[1])
+	}
+	if script.Len() == 0 {
+		t.Fatalf("the guide has no commands under %q", heading)
+	}
+	return script.String()
 }
 
 // follow runs the commands under a heading, whose output must contain each of want.
 func (g *guide) follow(heading string, want ...string) {
 	g.t.Helper()
-	var script strings.Builder
-	for _, block := range shellBlock.FindAllStringSubmatch(g.section(heading), -1) {
-		script.WriteString(block[1])
-	}
-	if script.Len() == 0 {
-		g.t.Fatalf("the guide has no commands under %q", heading)
-	}
 	start := time.Now()
-	output := g.sh(script.String())
+	output := g.sh(commandsUnder(g.t, g.pages, heading))
 	g.t.Logf("%s took %s", heading, time.Since(start).Round(time.Millisecond))
 	for _, text := range want {
 		if !strings.Contains(output, text) {
 			g.t.Fatalf("%q did not print %q", heading, text)
 		}
+	}
+}
+
+// eachManual runs a test with the current manual and with that of the previous release.
+func eachManual(t *testing.T, test func(t *testing.T, manual version)) {
+	t.Parallel()
+	for _, manual := range []version{current, released} {
+		t.Run(manual.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, manual)
+		})
 	}
 }

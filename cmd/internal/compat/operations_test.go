@@ -43,11 +43,11 @@ until dona --host 127.0.0.1:7610 services; do sleep 0.3; done
 `
 
 // TestOperationsGuide takes two released mTLS hosts on Redis through the guide's
-// procedures under traffic. The upgrade comes first, because the rest needs it.
-func TestOperationsGuide(t *testing.T) { eachRelease(t, testOperationsGuide) }
+// procedures under traffic. The upgrade comes first, so the others use the current programs.
+func TestOperationsGuide(t *testing.T) { eachManual(t, testOperationsGuide) }
 
-func testOperationsGuide(t *testing.T, released version) {
-	g := newGuide(t, released)
+func testOperationsGuide(t *testing.T, manual version) {
+	g := newGuide(t, manual, released)
 	g.sh(releasedPair)
 	for _, service := range []string{"web", "edge", "checkout"} {
 		g.enroll("--service "+service, service)
@@ -55,24 +55,15 @@ func testOperationsGuide(t *testing.T, released version) {
 	g.enroll("--path admin/alice", "alice")
 	g.serve("web", "v1", "web")
 	proxy := g.Address()
-	g.start(current.program("dona"), "proxy", "--identity", g.Path("edge"), "--listen", proxy, "--service", "web")
+	g.start(released.program("dona"), "proxy", "--identity", g.Path("edge"), "--listen", proxy, "--service", "web")
 	awaitVariant(t, proxy, "v1")
-	all := builtReleases(t)
-	apps := []*app{g.startApp(released, "cache", stable)}
-	apps[0].awaitSplit(0)
+	a := g.startApp(released, "cache", stable)
+	a.awaitSplit(0)
 	defer sendTraffic(t, proxy)()
 
 	g.install(current)
 	g.follow("Hosts on Redis")
-	apps[0].awaitSplit(0)
-
-	// From here on only the SDK is a released program, so one run covers every release.
-	if released != all[0] {
-		return
-	}
-	for _, v := range all[1:] {
-		apps = append(apps, g.startApp(v, "cache-"+v.name))
-	}
+	a.awaitSplit(0)
 
 	g.sh("kill $b; wait $b; rm -r b")
 	g.follow("Join a second host", g.local("127.0.0.1:7610"))
@@ -124,15 +115,16 @@ func testOperationsGuide(t *testing.T, released version) {
 	g.Env = append(g.Env, "DONA_IDENTITY="+g.Path("c/admin/operator"))
 	g.dona("flag set web back --percent 100 --variant v1")
 	awaitVariant(t, proxy, "v1")
-	for _, a := range apps {
-		a.awaitSplit(0)
-	}
+	a.awaitSplit(0)
 }
 
 // TestOperationsGuideNewInstallation covers the sections that an upgraded cluster skips.
 func TestOperationsGuideNewInstallation(t *testing.T) {
-	t.Parallel()
-	g := newGuide(t, current)
+	eachManual(t, testOperationsGuideNewInstallation)
+}
+
+func testOperationsGuideNewInstallation(t *testing.T, manual version) {
+	g := newGuide(t, manual, current)
 	g.sh(defaultAddresses)
 	g.follow("Production setup")
 	g.sh("curl -fsS --retry 60 --retry-delay 1 --noproxy '*' --cacert prod/admin/operator/bundle.pem --resolve dona.example.org:7602:127.0.0.1 https://dona.example.org:7602/readyz")
@@ -159,10 +151,10 @@ func TestOperationsGuideNewInstallation(t *testing.T) {
 
 // TestOperationsGuideSingleHost upgrades a released host with the embedded store, and
 // then moves its data to Redis.
-func TestOperationsGuideSingleHost(t *testing.T) { eachRelease(t, testOperationsGuideSingleHost) }
+func TestOperationsGuideSingleHost(t *testing.T) { eachManual(t, testOperationsGuideSingleHost) }
 
-func testOperationsGuideSingleHost(t *testing.T, released version) {
-	g := newGuide(t, released)
+func testOperationsGuideSingleHost(t *testing.T, manual version) {
+	g := newGuide(t, manual, released)
 	g.sh(defaultAddresses)
 	g.sh(`dona-host init prod --trust-domain prod.example.org
 dona-host --config prod/dona.yaml & prod=$!

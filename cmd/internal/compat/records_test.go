@@ -14,7 +14,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/internal/oldtext/oldtexttest"
 	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -29,9 +28,10 @@ flags:
 rollout: {steps: [5, {percent: 25, approve: true}, 100], step: 1h, gate: sequential}
 `
 
-// startWithNewerRecords starts a released host and stores the kinds of record that 0.1.0
-// does not have. The returned function checks them against the upgraded host.
-func (d *deployment) startWithNewerRecords(released version) (check func()) {
+// startWithOperatorRecords starts a released host and stores a service file, a rollout history, tokens, a
+// revocation, a queued notification and an audit archive.
+// The returned function checks them against the upgraded host.
+func (d *deployment) startWithOperatorRecords() (check func()) {
 	t := d.t
 	var upgraded, notified atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -61,10 +61,10 @@ func (d *deployment) startWithNewerRecords(released version) (check func()) {
 	d.dona("attest prune --older-than 0s")
 	d.dona("store backup --archive-only archive.backup")
 	d.Write("exported.yaml", d.exportShop())
-	before := d.newerRecords()
+	before := d.operatorRecords()
 
 	return func() {
-		d.expectRecords(d.newerRecords(), before)
+		d.expectRecords(d.operatorRecords(), before)
 		d.dona("diff --prune -f exported.yaml") // fails if anything would change
 		d.expectRevoked("alice", d.address)
 		if err := d.runWithToken(revoked.GetToken(), "status shop"); err == nil || !strings.Contains(err.Error(), "token") {
@@ -85,7 +85,7 @@ func (d *deployment) startWithNewerRecords(released version) (check func()) {
 	}
 }
 
-// checkArchive checks the audit entries that startWithNewerRecords has archived, and their backup.
+// checkArchive checks the audit entries that startWithOperatorRecords has archived, and their backup.
 func (d *deployment) checkArchive() {
 	d.dona("store restore archive.backup --data-dir restored")
 	d.dona("attest verify-segments restored/segments")
@@ -103,8 +103,8 @@ func (d *deployment) exportShop() string {
 	return query(d, &donav1.ExportReply{}, "export shop").GetContent()
 }
 
-// newerRecords returns the state that startWithNewerRecords stores.
-func (d *deployment) newerRecords() map[string]proto.Message {
+// operatorRecords returns the state that startWithOperatorRecords stores.
+func (d *deployment) operatorRecords() map[string]proto.Message {
 	d.t.Helper()
 	identities := query(d, &donav1.ListIdentitiesReply{}, "svid list")
 	identities.Identities = slices.DeleteFunc(identities.Identities, func(i *donav1.IdentityInfo) bool { return i.GetRevokedUnix() == 0 })
@@ -122,7 +122,6 @@ func (d *deployment) newerRecords() map[string]proto.Message {
 			d.t.Errorf("the summary of a rollout of %s is %v", r.Status.CanaryVariant, summary)
 		}
 		r.Status.Summary = nil
-		r.Status = oldtexttest.Untyped(r.Status) // and hosts after 0.8.0 its causes
 	}
 	return map[string]proto.Message{
 		"service file":             &donav1.ExportReply{Content: flagsSection.ReplaceAllString(d.exportShop(), "")},

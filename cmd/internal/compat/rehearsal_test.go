@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"testing"
 
 	"github.com/dodona-project/dodona/internal/systest"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -17,7 +16,7 @@ import (
 // storeRememberedPages leaves a service that rehearses, with a site URL from dona run and a page
 // from a proxy. Both programs then stop, so that only the store has them. The returned function
 // checks that a rehearsal still requests them.
-func (d *deployment) storeRememberedPages(released version) (check func()) {
+func (d *deployment) storeRememberedPages() (check func()) {
 	const site, remembered, listed = "http://catalog.test/start", "http://catalog.test/pricing", "http://catalog.test/about"
 	t := d.t
 	d.enroll("--service catalog", "catalog")
@@ -75,29 +74,4 @@ func (d *deployment) storeRememberedPages(released version) (check func()) {
 		d.awaitEndpoints("catalog", 2)
 		systest.Within(t, patience, rehearse)
 	}
-}
-
-// TestRunWarnsWithoutRehearsal runs the current dona run --rehearse with released hosts.
-func TestRunWarnsWithoutRehearsal(t *testing.T) {
-	eachReleaseIf(t, since040, func(t *testing.T, released version) {
-		d := newDeployment(t, released, "embedded")
-		d.startHost(released)
-		d.enroll("--service web", "web")
-		run := func(variant string) *systest.Process {
-			return d.start(current.program("dona"), "run", "web", "--identity", d.Path("web"), "--variant", variant, "--rehearse", "--", current.program("site"))
-		}
-		run("v1")
-		d.awaitEndpoints("web", 1)
-		d.dona("rollout watch web --variant v1")
-		canary := run("v2")
-		canary.WaitForOutput("step 1/")
-		canary.Stop(patience)
-		want := 1
-		if since050(released) {
-			want = 0
-		}
-		if got := strings.Count(canary.Output(), "without a rehearsal"); got != want {
-			t.Errorf("got %d warnings, want %d:\n%s", got, want, canary.Output())
-		}
-	})
 }

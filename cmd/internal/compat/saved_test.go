@@ -18,17 +18,18 @@ import (
 
 	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	"github.com/dodona-project/dodona/internal/systest"
+	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-var save = flag.Bool("save", false, "write testdata/saved for the built releases; use .ci/compat save VERSION")
+var save = flag.Bool("save", false, "write the archives that the built release lacks in testdata/saved; use .ci/compat save VERSION")
 
 // savedFiles are the patterns of the files in a saved archive. Not every release and store has all.
 // The keys are those of a throwaway host, whose CA expires ten years after the data was saved.
 var savedFiles = []string{
 	"host/data/store.db", "host/data/store.checkpoint", "host/data/redis-*", "host/data/host.id", "host/data/*.cache",
 	"host/data/ca", "host/data/attestation.*", "host/data/segments", "host/data/cluster-plugins",
-	"backup.db", "archive.backup", "before-*", "heads.json", "exported.yaml", "signing.key.pub", "state.gob",
+	"backup.db", "archive.backup", "before-*", "all-chains", "heads.json", "exported.yaml", "signing.key.pub", "state.gob",
 }
 
 // savedState is the file state.gob of a saved archive.
@@ -36,6 +37,7 @@ type savedState struct {
 	Records map[string][]byte // lastingRecords as the release reported them, in the protobuf wire format
 	Routed  decisions         // by the released SDK
 	Test    []byte            // the running test of storeSuspicions, in the protobuf wire format
+	Totals  []byte            // of storePoolTotals, in the protobuf wire format
 	Reports []string          // directories of attestations
 	Redis   [][]string        // commands that recreate the Redis store
 }
@@ -44,51 +46,76 @@ type savedState struct {
 // programs. It requires no released program, except with -save.
 func TestSavedData(t *testing.T) {
 	t.Parallel()
-	tested := releases(t)
-	if *save {
-		tested = builtReleases(t)
-	}
-	for _, released := range tested {
-		for _, store := range []string{"embedded", "redis"} {
-			t.Run(released.name+"/"+store, func(t *testing.T) {
+	for _, r := range releases(t) {
+		if *save && string(r) != released.name {
+			continue
+		}
+		run := func(kind string, test func(*testing.T, release)) {
+			t.Run(string(r)+"/"+kind, func(t *testing.T) {
 				t.Parallel()
-				testSavedData(t, released, store)
+				test(t, r)
 			})
 		}
-		if since070(released) {
-			t.Run(released.name+"/machine", func(t *testing.T) {
-				t.Parallel()
-				testSavedMachine(t, released)
-			})
+		run("embedded", testSavedEmbeddedStore)
+		run("redis", testSavedRedisStore)
+		if r.since("0.7.0") {
+			run("machine", testSavedMachine)
+		}
+		if r.since("0.8.0") {
+			run("withdrawal", testSavedWithdrawal)
 		}
 	}
 }
 
-// savedArchive returns the path of one of a release's archives. With -save, it first calls write.
-func savedArchive(t *testing.T, released version, kind string, write func(t *testing.T, archive string)) string {
-	archive, err := filepath.Abs("testdata/saved/" + released.name + "-" + kind + ".tar.gz")
+// savedArchive returns the path of one of a release's archives. With -save, it calls write if that is missing.
+func savedArchive(t *testing.T, r release, kind string, write func(t *testing.T, archive string)) string {
+	archive, err := filepath.Abs("testdata/saved/" + string(r) + "-" + kind + ".tar.gz")
 	must(t, err)
-	if *save && !t.Run("save", func(t *testing.T) { write(t, archive) }) {
-		t.FailNow()
+	if _, err := os.Stat(archive); err == nil {
+		return archive
 	}
-	if _, err := os.Stat(archive); err != nil {
-		t.Fatalf("%v; run .ci/compat save %s", err, released.name)
+	if !*save {
+		t.Fatalf("%s is missing; run .ci/compat save %s", archive, r)
+	}
+	if !t.Run("save", func(t *testing.T) { write(t, archive) }) {
+		t.FailNow()
 	}
 	return archive
 }
 
-func testSavedData(t *testing.T, released version, store string) {
-	archive := savedArchive(t, released, store, func(t *testing.T, archive string) { saveData(t, released, store, archive) })
+func testSavedEmbeddedStore(t *testing.T, r release) {
+	archive := savedArchive(t, r, "embedded", func(t *testing.T, archive string) { saveData(t, "embedded", archive) })
 	t.Run("store", func(t *testing.T) {
-		d, state := loadData(t, store, archive)
-		d.checkSavedData(released, state)
+		d, state := loadData(t, "embedded", archive)
+		d.checkSavedData(r, state)
 	})
-	if store == "embedded" {
-		t.Run("backup", func(t *testing.T) {
+	for _, store := range []string{"embedded", "redis"} {
+		t.Run("backup to "+store, func(t *testing.T) {
 			d, state := loadData(t, store, archive)
-			d.restoreBackup(released)
-			d.checkSavedData(released, state)
+			d.restoreBackup(r)
+			d.checkSavedData(r, state)
 		})
+	}
+}
+
+func testSavedRedisStore(t *testing.T, r release) {
+	archive := savedArchive(t, r, "redis", func(t *testing.T, archive string) { saveData(t, "redis", archive) })
+	d, state := loadData(t, "redis", archive)
+	d.checkSavedData(r, state)
+}
+
+// restoreBackup replaces the data directory and the store with the contents of backup.db.
+func (d *deployment) restoreBackup(r release) {
+	must(d.t, os.Rename(d.Path("host/data"), d.Path("lost")))
+	d.dona("store check --file backup.db")
+	d.dona("store restore backup.db --config host/dona.yaml")
+	d.restored = true
+	omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
+	if r == "0.3.0" {
+		omitted = append(omitted, "cluster-plugins")
+	}
+	for _, name := range omitted {
+		must(d.t, os.Rename(d.Path("lost/"+name), d.Path("host/data/"+name)))
 	}
 }
 
@@ -102,24 +129,23 @@ func deployOn(t *testing.T, v version, store string) (*deployment, *redistest.Se
 }
 
 // saveData fills a released host, stops it in the middle of a rollout, and archives its data.
-func saveData(t *testing.T, released version, store, archive string) {
+func saveData(t *testing.T, store, archive string) {
 	d, server := deployOn(t, released, store)
-	d.fill(released)
+	d.fill()
+	totals, err := proto.Marshal(d.storePoolTotals(d.startGateway(released)))
+	must(t, err)
 	a := d.startApp(released, "cache", stable, canary, excluded)
 	d.dona(startRollout + "--steps 10,25,50,100 --step 1h") // analysis.json would store an absolute path
 	a.awaitSplit(10)
 	d.dona("rollout promote checkout")
-	state := savedState{Records: map[string][]byte{}, Routed: a.awaitSplit(25), Reports: d.attest("before")}
-	for name, record := range d.lastingRecords(released) {
+	state := savedState{Records: map[string][]byte{}, Routed: a.awaitSplit(25), Totals: totals, Reports: d.attest("before")}
+	for name, record := range d.lastingRecords(release(released.name)) {
 		data, err := proto.Marshal(record)
 		must(t, err)
 		state.Records[name] = data
 	}
-	if since070(released) {
-		test, err := proto.Marshal(d.awaitTest())
-		must(t, err)
-		state.Test = test
-	}
+	state.Test, err = proto.Marshal(d.awaitTest())
+	must(t, err)
 	if server == nil {
 		d.dona("store backup backup.db")
 	}
@@ -137,7 +163,7 @@ func saveData(t *testing.T, released version, store, archive string) {
 		must(t, err)
 		args = append(args, names...)
 	}
-	_, err := d.Run("tar", args...)
+	_, err = d.Run("tar", args...)
 	must(t, err)
 }
 
@@ -166,24 +192,24 @@ func loadData(t *testing.T, store, archive string) (d *deployment, state savedSt
 
 // checkSavedData starts the current host, compares its records with the saved ones, and continues
 // the rollout and the audit log.
-func (d *deployment) checkSavedData(released version, state savedState) {
+func (d *deployment) checkSavedData(r release, state savedState) {
 	t := d.t
 	for _, report := range state.Reports {
 		d.verifyAttestation(report)
 	}
-	if !before030(released) {
+	if r.since("0.3.0") {
 		d.configureHost(fmt.Sprintf("plugins.signing_keys_file: %q", d.Path("signing.key.pub")))
 	}
 	_, err := d.Run(current.program("dona-host"), "operator", "host") // saved identities would expire
 	must(t, err)
 	d.startHost(current)
 	// The endpoints return first, because the host rolls back a canary that has none.
-	if since070(released) {
+	if r.since("0.7.0") {
 		d.enroll("--service notes", "notes")
 		d.serveNotes(current, "v1")
 		d.serveNotes(current, "v2")
 	}
-	if since080(released) {
+	if r.since("0.8.0") {
 		d.enroll("--service till", "till")
 		d.servePages(current, "till", "v1", nil)
 		d.serveBrokenTill(current)
@@ -193,18 +219,18 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 	d.dona("store check")
 	d.awaitUnredactedPolicy()
 
-	after := d.lastingRecords(released)
+	after := d.lastingRecords(r)
 	before := map[string]proto.Message{}
 	for name, record := range after {
 		before[name] = record.ProtoReflect().New().Interface()
 		must(t, proto.Unmarshal(state.Records[name], before[name]))
 	}
 	d.expectRecords(after, before)
-	if released.name != "0.1.0" {
+	if r.since("0.2.0") {
 		d.dona("diff --prune -f exported.yaml") // fails if anything would change
 		d.checkArchive()
 	}
-	if since070(released) {
+	if r.since("0.7.0") {
 		var test donav1.RouteTest
 		must(t, proto.Unmarshal(state.Test, &test))
 		// A refused connection to a saved endpoint would count as a usual failure of v1.
@@ -213,8 +239,14 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 		})
 		d.continueSuspicions(d.startNotesProxy(current, "3fff:0"), &test)
 	}
-	if since080(released) {
+	if r.since("0.8.0") {
 		d.continueCheckAfterPromotion(current)
+	}
+	if r.since("0.9.0") {
+		var totals controlplanev1.GetTrafficResponse
+		must(t, proto.Unmarshal(state.Totals, &totals))
+		d.expectPoolTotals(&totals)
+		d.continueRegions()
 	}
 
 	if !sameRouting(a.awaitSplit(25), state.Routed) {
@@ -224,33 +256,51 @@ func (d *deployment) checkSavedData(released version, state savedState) {
 }
 
 // lastingRecords returns the records of fill that neither expire nor depend on a running client.
-func (d *deployment) lastingRecords(released version) map[string]proto.Message {
+func (d *deployment) lastingRecords(r release) map[string]proto.Message {
 	records := d.settings()
-	if released.name != "0.1.0" {
-		maps.Copy(records, d.newerRecords())
+	if r.since("0.2.0") {
+		maps.Copy(records, d.operatorRecords())
 		delete(records, "API tokens")
+		if !r.since("0.9.0") {
+			clearCauses(records["rollout history"].(*donav1.ListRolloutsReply))
+		}
 	}
-	if !before030(released) {
+	if r.since("0.3.0") {
 		records["flag history"] = query(d, &donav1.ListFlagChangesReply{}, "flag history billing dark")
 	}
-	if since040(released) {
+	if r.since("0.4.0") {
 		accepted := query(d, &donav1.RolloutDetail{}, "rollout report pages").GetComparison().GetAccepted()
 		records["accepted differences"] = &donav1.Comparison{Accepted: accepted}
 	}
-	if since050(released) {
+	if r.since("0.5.0") {
 		records["rehearsal settings"] = query(d, &donav1.ExportReply{}, "export catalog")
 	}
-	if since060(released) {
+	if r.since("0.6.0") {
 		records["accept list"] = query(d, &donav1.ExportReply{}, "export blog")
 		records["pictures"] = d.pictures()
 	}
-	if since070(released) {
+	if r.since("0.7.0") {
 		maps.Copy(records, d.suspicions())
 	}
-	if since080(released) {
+	if r.since("0.8.0") {
 		maps.Copy(records, d.checkAfterPromotion())
 	}
+	if r.since("0.9.0") {
+		maps.Copy(records, d.regionRecords())
+	}
 	return records
+}
+
+// clearCauses removes the typed causes and warnings, which releases before 0.9.0 did not report.
+func clearCauses(history *donav1.ListRolloutsReply) {
+	for _, r := range history.GetRollouts() {
+		r.Status.Cause = donav1.RolloutStatus_CAUSE_UNSPECIFIED
+		r.Status.BreachedCheck = ""
+		r.Status.TypedWarnings = nil
+		for _, check := range r.Status.GetAnalysis() {
+			check.Cause = donav1.AnalysisResult_CAUSE_UNSPECIFIED
+		}
+	}
 }
 
 // dumpRedis returns commands that recreate every key. Unlike an RDB file, they work on any version of Redis.

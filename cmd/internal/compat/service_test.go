@@ -20,6 +20,8 @@ import (
 // Endpoints of the service, as VARIANT-REGION. Residency excludes the last one.
 const stable, canary, excluded = "v1-eu", "v2-eu", "v1-us"
 
+const startRollout = "rollout start checkout --canary v2 --stable v1 "
+
 // configureService sets a residency rule, the strategy plugin and a flag that
 // sends Swiss users to the canary. It also writes analysis.json, a query that
 // the analysis plugin answers with 0.25.

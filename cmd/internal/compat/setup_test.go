@@ -14,22 +14,29 @@ import (
 )
 
 // TestUpgradeAfterSetup upgrades a website that a released dona setup has configured.
-func TestUpgradeAfterSetup(t *testing.T) { eachReleaseIf(t, since040, testUpgradeAfterSetup) }
-
-func testUpgradeAfterSetup(t *testing.T, released version) {
+func TestUpgradeAfterSetup(t *testing.T) {
+	t.Parallel()
 	for _, tool := range []string{"openssl", "pebble"} {
 		systest.Tool(t, tool)
 	}
-	runOnMachine(t, "upgrade.sh", []version{released, current}, strconv.FormatBool(since050(released)))
+	runOnMachine(t, "upgrade.sh", []version{released, current})
 }
 
 // testSavedMachine continues with the versions that a released dona ship has installed.
-func testSavedMachine(t *testing.T, released version) {
-	hasWorker := strconv.FormatBool(since080(released))
-	archive := savedArchive(t, released, "machine", func(t *testing.T, archive string) {
-		runOnMachine(t, "ship-save.sh", []version{released, current}, archive, hasWorker)
+func testSavedMachine(t *testing.T, r release) {
+	archive := savedArchive(t, r, "machine", func(t *testing.T, archive string) {
+		runOnMachine(t, "ship-save.sh", []version{released, current}, archive)
 	})
+	hasWorker := strconv.FormatBool(r.since("0.8.0"))
 	runOnMachine(t, "ship-continue.sh", []version{current}, archive, hasWorker)
+}
+
+// testSavedWithdrawal checks that a version which a released dona ship has withdrawn does not read as rejected.
+func testSavedWithdrawal(t *testing.T, r release) {
+	archive := savedArchive(t, r, "withdrawal", func(t *testing.T, archive string) {
+		runOnMachine(t, "withdrawal-save.sh", []version{released, current}, archive)
+	})
+	runOnMachine(t, "withdrawal-continue.sh", []version{current}, archive)
 }
 
 // runOnMachine runs a script of testdata/setup in private namespaces, where it can install the

@@ -18,7 +18,7 @@ type visit struct {
 
 // storeStickyCookies collects cookies from a released proxy. The returned function checks
 // that a current proxy accepts their units and, with the stored key, their signatures.
-func (d *deployment) storeStickyCookies(released version) (check func()) {
+func (d *deployment) storeStickyCookies() (check func()) {
 	t := d.t
 	d.enroll("--service web", "web")
 	d.serve("web", "v1", "web")

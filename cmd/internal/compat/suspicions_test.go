@@ -40,7 +40,7 @@ const failedUsers = 3
 // storeSuspicions leaves a rollout of the service notes with a warning about a route, a running
 // test of that route, and uncaught errors. Unlike after a promotion, only the test expires during
 // the steps. The returned function checks them through the released proxy.
-func (d *deployment) storeSuspicions(released version) (check func()) {
+func (d *deployment) storeSuspicions() (check func()) {
 	d.startNotesRollout(released)
 	site := d.failSaves(released)
 	test := d.awaitTest()
@@ -75,7 +75,7 @@ func (d *deployment) startNotesRollout(v version) {
 // failSaves returns once the canary of notes has a warning about a route.
 func (d *deployment) failSaves(v version) *notesSite {
 	site := d.startNotesProxy(v, "2001:db8")
-	for range failedUsers - 1 { // the current host also requires that retries fail
+	for range failedUsers - 1 { // a test starts only if retries fail too
 		user := site.newUser("v2")
 		for range 3 {
 			user.save()

@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dodona-project/dodona/host/store/redis/redistest"
 	"github.com/dodona-project/dodona/internal/systest"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -20,77 +19,61 @@ import (
 
 const extract = "pool extract --upstream spare --key order-1"
 
-func TestUpgradeEmbeddedStore(t *testing.T) { eachRelease(t, testUpgradeEmbeddedStore) }
+// formatCopy is where a host copies the previous release's embedded store before it raises the format.
+const formatCopy = "host/data/store.db.format-1"
 
-func testUpgradeEmbeddedStore(t *testing.T, released version) {
+// TestUpgradeEmbeddedStore upgrades a store, which the previous release then refuses. One restore goes back.
+func TestUpgradeEmbeddedStore(t *testing.T) {
+	t.Parallel()
 	d := newDeployment(t, released, "embedded").withPlugins()
-	upgrade(d, released, d.stopHost)
-	downgrade(d, released)
+	before := upgrade(d)
+	d.stopHost()
+	d.expectFormatRefused("--config", d.Path("host/dona.yaml"))
+
+	must(t, os.Rename(d.Path("host/data/store.db"), d.Path("upgraded.db")))
+	d.dona("store restore", formatCopy, "--data-dir", "host/data")
+	d.startHost(released)
+	d.dona("store check")
+	d.awaitUnredactedPolicy()
+	d.expectRecords(d.settings(), before)
 }
 
-func TestUpgradeRedisStore(t *testing.T) { eachRelease(t, testUpgradeRedisStore) }
-
-func testUpgradeRedisStore(t *testing.T, released version) {
-	d := newDeployment(t, released, "redis://"+redistest.Start(t, redistest.Safe...).Addr).withPlugins()
-	upgrade(d, released, d.stopHost)
-	downgrade(d, released)
+// TestUpgradeRedisStore upgrades a store, and goes back without a restore before its format is raised.
+func TestUpgradeRedisStore(t *testing.T) {
+	t.Parallel()
+	d, _ := deployOn(t, released, "redis")
+	upgrade(d)
+	before := d.records()
+	d.stopHost()
+	d.startHost(released)
+	d.dona("store check")
+	d.awaitUnredactedPolicy()
+	d.expectRecords(d.records(), before)
+	d.attest("downgraded")
 }
 
-func TestRestoreReleasedBackup(t *testing.T) { eachRelease(t, testRestoreReleasedBackup) }
-
-func testRestoreReleasedBackup(t *testing.T, released version) {
-	d := newDeployment(t, released, "embedded").withPlugins()
-	upgrade(d, released, func() {
-		d.dona("store backup backup.db")
-		d.stopHost()
-		d.restoreBackup(released)
+// expectFormatRefused checks that the previous release's host does not start on a store.
+func (d *deployment) expectFormatRefused(args ...string) {
+	d.t.Helper()
+	host := d.start(released.program("dona-host"), args...)
+	systest.UntilWithin(d.t, patience, "the released host to exit", func() bool {
+		exited, _ := host.Exited()
+		return exited
 	})
-}
-
-// restoreBackup replaces the data directory with the contents of backup.db, using the current CLI.
-func (d *deployment) restoreBackup(released version) {
-	must(d.t, os.Rename(d.Path("host/data"), d.Path("lost")))
-	d.cli = current
-	d.dona("store check --file backup.db")
-	d.dona("store restore backup.db --data-dir host/data")
-	d.restored = true
-	omitted := []string{"ca", "attestation.key", "attestation.pem"} // not part of a backup
-	if released.name == "0.3.0" {
-		omitted = append(omitted, "cluster-plugins")
-	}
-	for _, name := range omitted {
-		must(d.t, os.Rename(d.Path("lost/"+name), d.Path("host/data/"+name)))
+	if code := host.Wait(); code != systest.ExitRefused || !strings.Contains(host.Output(), "format") {
+		d.t.Fatalf("the released host exited with %d, want %d because of the format:\n%s", code, systest.ExitRefused, host.Output())
 	}
 }
 
-// fill starts a released host and stores every kind of record that it has. The checks are for
-// the records that not every release has.
-func (d *deployment) fill(released version) (checks []func()) {
-	switch released.name {
-	case "0.1.0":
-		d.startHost(released)
-	case "0.2.0":
-		checks = append(checks, d.startWithNewerRecords(released))
-	default:
-		d.trustSigningKey()
-		checks = append(checks, d.startWithNewerRecords(released), d.storeFlagHistory(), d.storeClusterPlugin(),
-			d.storeAutomaticServices(released), d.storeStickyCookies(released))
+// fill starts a released host and stores every kind of record that it has. The checks are for the
+// records that records omits.
+func (d *deployment) fill() (checks []func()) {
+	d.trustSigningKey()
+	checks = []func(){
+		d.startWithOperatorRecords(), d.storeFlagHistory(), d.storeClusterPlugin(), d.storeAutomaticServices(), d.storeStickyCookies(),
+		d.storeComparisons(), d.storeRememberedPages(), d.storePictures(), d.storeBake(), d.storeCheckAfterPromotion(), d.storeRegions(),
 	}
-	if since040(released) {
-		checks = append(checks, d.storeComparisons(released))
-	}
-	if since050(released) {
-		checks = append(checks, d.storeRememberedPages(released))
-	}
-	if since060(released) {
-		checks = append(checks, d.storePictures(released), d.storeBake(released))
-	}
-	if since080(released) {
-		checks = append(checks, d.storeCheckAfterPromotion(released))
-	}
-	if since070(released) { // stored last and checked first, because its test expires
-		checks = slices.Insert(checks, 0, d.storeSuspicions(released))
-	}
+	checks = slices.Insert(checks, 0, d.storeSuspicions()) // stored last and checked first, because its test expires
 	d.configureService()
 	d.dona("ingress set checkout shop.test/api --region eu")
 	d.dona("share set checkout --consumer checkout,edge")
@@ -101,14 +84,14 @@ func (d *deployment) fill(released version) (checks []func()) {
 	return checks
 }
 
-// upgrade fills a released host, calls stop in the middle of a rollout, and starts
-// the current host on the same data. The released SDK and gateway keep running.
-func upgrade(d *deployment, released version, stop func()) {
+// upgrade fills a released host, stops it in the middle of a rollout, and starts the current host on
+// the same data. The released clients keep running. It returns the settings from before the upgrade.
+func upgrade(d *deployment) (settings map[string]proto.Message) {
 	t := d.t
-	checks := d.fill(released)
+	checks := d.fill()
 	bootstrap := query(d, &donav1.CreateTokenReply{}, "svid token create --service late")
 	gateway := d.startGateway(released)
-	d.checkGateway(gateway)
+	totals := d.storePoolTotals(gateway)
 	a := d.startApp(released, "cache", stable, canary, excluded)
 	d.dona(startRollout + "--steps 10,25,50,100 --step 1h --analysis-file analysis.json")
 	a.awaitSplit(10)
@@ -116,9 +99,9 @@ func upgrade(d *deployment, released version, stop func()) {
 	a.awaitPlugins()
 	routed := a.awaitSplit(25)
 	before := d.records()
+	settings = d.settings()
 	reports := d.attest("before")
-
-	stop()
+	d.stopHost()
 
 	d.cli = current
 	d.dona("plugin verify")
@@ -135,6 +118,7 @@ func upgrade(d *deployment, released version, stop func()) {
 		t.Error("the upgrade moved units between variants")
 	}
 	d.expectRecords(d.records(), before)
+	d.expectPoolTotals(totals)
 	for _, check := range checks {
 		check()
 	}
@@ -142,6 +126,7 @@ func upgrade(d *deployment, released version, stop func()) {
 	a.awaitPlugins()
 	d.checkGateway(gateway)
 	a.finishRollout()
+	return settings
 }
 
 // finishRollout checks that the stored rollout advances, and that its error limit still applies.
@@ -153,17 +138,6 @@ func (a *app) finishRollout() {
 	a.awaitRollout(donav1.RolloutStatus_STATE_ROLLED_BACK)
 	a.awaitSplit(0)
 	d.attest("after")
-}
-
-// downgrade starts the released host on the store that the current host has used.
-func downgrade(d *deployment, released version) {
-	before := d.records()
-	d.stopHost()
-	d.startHost(released)
-	d.dona("store check")
-	d.awaitUnredactedPolicy()
-	d.expectRecords(d.records(), before)
-	d.attest("downgraded")
 }
 
 // awaitUnredactedPolicy waits for the strategy plugin to start. Until then, the host
@@ -230,20 +204,16 @@ func sameRouting(a, b decisions) bool {
 
 // TestReleasedSDKCache starts the current SDK without a host, on the snapshot
 // that the released SDK saved.
-func TestReleasedSDKCache(t *testing.T) { eachRelease(t, testReleasedSDKCache) }
-
-func testReleasedSDKCache(t *testing.T, released version) {
+func TestReleasedSDKCache(t *testing.T) {
+	t.Parallel()
 	d := newDeployment(t, released, "embedded").withPlugins()
 	d.startHost(released)
 	d.configureService()
 	writer := d.startApp(released, "cache", stable, canary, excluded)
 	d.dona(startRollout + "--steps 25,100 --step 1h")
-	want := writer.awaitSplit(25)
-	if released.name != "0.1.0" { // also cache a segment and an extended flag
-		d.dona("segment set checkout half --match", "50%")
-		d.dona("flag set checkout beta --match", "segment(half) -> v2")
-		want = writer.awaitSplit(62.5)
-	}
+	d.dona("segment set checkout half --match", "50%")
+	d.dona("flag set checkout beta --match", "segment(half) -> v2")
+	want := writer.awaitSplit(62.5)
 	d.stopHost()
 
 	// The cache is written in the background.

@@ -39,6 +39,7 @@ var otherTests = []struct{ dirs, tag, target string }{
 	{".ci/dist", "", "test-dist"},
 	{".ci/dist/acceptance", "", "test-dist"},
 	{".ci/dist/acceptance", "systemd", "test-setup"},
+	{".ci/tools/apicheck", "", "lint"},
 	{".ci/tools/conditions", "", "lint"},
 }
 

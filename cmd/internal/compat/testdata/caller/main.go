@@ -1,6 +1,5 @@
-// Command caller is built with both the released and the current SDK, so it may use only the API of
-// the first release. It forwards each request for SERVICE.test to that service, and its flags are
-// those of dona proxy.
+// Command caller is built with the released SDK. It forwards each request for SERVICE.test to that
+// service, and its flags are those of dona proxy.
 package main
 
 import (

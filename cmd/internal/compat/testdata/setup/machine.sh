@@ -45,6 +45,20 @@ install_package() {
   [ -e /etc/dona/clients.env ] || cp "$1/units/clients.env" /etc/dona/
 }
 
+# listen_without_socket makes the proxy open its own port, because the systemctl script passes no sockets.
+listen_without_socket() {
+  mkdir -p /etc/systemd/system/dona-proxy.service.d
+  echo 'ExecStart=/usr/bin/dona proxy --listen 127.0.0.1:8080 $PROXY_ARGS' >/etc/systemd/system/dona-proxy.service.d/listen.conf
+}
+
+# archive_machine UNIT stops that unit, the proxy and the host, and writes archive.tar.gz.
+archive_machine() {
+  local unit
+  for unit in "$1" dona-proxy dona-host; do systemctl stop "$unit.service"; done
+  rm -r /var/lib/{dona/admin,dona-proxy/identity,web/identity} # they would expire
+  tar -czf archive.tar.gz -C / etc/dona etc/systemd srv var/lib
+}
+
 # await_response TEXT CURL-ARGUMENT... waits for that response.
 await_response() {
   local deadline=$((SECONDS + 90)) body

@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
-# Usage: ship-save.sh ARCHIVE HAS-WORKER MACHINE-ARGUMENT...
+# Usage: ship-save.sh ARCHIVE MACHINE-ARGUMENT...
 #
 # Ships six versions with the released programs, and archives the machine for ship-continue.sh.
 # Five are promoted, which is as many as dona ship keeps. The archive also has the shipped
-# directories in /srv/builds, and each version's name in /srv/names. If HAS-WORKER is true, the site
+# directories in /srv/builds, and each version's name in /srv/names. The site
 # gets a persistent path and a worker before the fourth version.
 set -euo pipefail
 exec 4<"${1%/*}"
 archive=/proc/self/fd/4/${1##*/} # its directory may be covered next
-has_worker=$2
-shift 2
+shift
 . "${0%/*}/machine.sh"
 mkdir /srv/{builds,names}
 
@@ -25,18 +24,13 @@ for label in first second third undone; do
   chmod +x /srv/builds/$label/serve
   echo $label >/srv/builds/$label/static/page
   ln -s static/page /srv/builds/$label/page
-  if $has_worker; then
-    mkdir -p /srv/builds/$label/media/uploads
-    echo "seed of $label" >/srv/builds/$label/media/uploads/seed
-    printf '#!/bin/sh\necho "$(cat page) $GREETING: $1" >>media/uploads/jobs\nexec sleep infinity\n' >/srv/builds/$label/work
-    chmod +x /srv/builds/$label/work
-  fi
+  mkdir -p /srv/builds/$label/media/uploads
+  echo "seed of $label" >/srv/builds/$label/media/uploads/seed
+  printf '#!/bin/sh\necho "$(cat page) $GREETING: $1" >>media/uploads/jobs\nexec sleep infinity\n' >/srv/builds/$label/work
+  chmod +x /srv/builds/$label/work
 done
 
-# The systemctl script passes no sockets.
-mkdir -p /etc/systemd/system/dona-proxy.service.d
-echo 'ExecStart=/usr/bin/dona proxy --listen 127.0.0.1:8080 $PROXY_ARGS' >/etc/systemd/system/dona-proxy.service.d/listen.conf
-
+listen_without_socket
 install_package released
 dona setup web --listen 127.0.0.1:8080 --health /up -- ./serve
 dona setup web --engine docker
@@ -46,20 +40,16 @@ ship first /srv/builds/first
 dona setup web --engine docker
 ship image --image registry.test/image
 dona setup web --engine none
-if $has_worker; then dona setup web --persist media/uploads --worker 'queue=./work "new mail"' --worker-stop-timeout 20s; fi
+dona setup web --persist media/uploads --worker 'queue=./work "new mail"' --worker-stop-timeout 20s
 ship second /srv/builds/second --env-file <(echo 'GREETING="good day"')
 ship undone /srv/builds/undone --env-file <(echo GREETING=hello)
 dona ship web --back
 ship third /srv/builds/third --env-file <(echo GREETING=hello) --before 'echo ran >>/srv/migrations'
 await_response "third hello" http://127.0.0.1:8080
 while systemctl is-active "web@$(cat /srv/names/undone).service"; do sleep 0.2; done
-if $has_worker; then
-  await_job "third hello: new mail"
-  dona exec web -- sh -c 'echo photo >media/uploads/photo'
-  systemctl stop dona-worker-web@queue.service
-fi
+await_job "third hello: new mail"
+dona exec web -- sh -c 'echo photo >media/uploads/photo'
+systemctl stop dona-worker-web@queue.service
 
-for unit in "web@$(cat /srv/names/third)" dona-proxy dona-host; do systemctl stop "$unit.service"; done
-rm -r /var/lib/{dona/admin,dona-proxy/identity,web/identity} # they would expire
-tar -czf archive.tar.gz -C / etc/dona etc/systemd srv var/lib
+archive_machine "web@$(cat /srv/names/third)"
 cp archive.tar.gz "$archive"

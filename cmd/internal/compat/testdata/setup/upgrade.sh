@@ -1,11 +1,8 @@
 #!/usr/bin/env bash
-# Usage: upgrade.sh SEVERAL-SITES MACHINE-ARGUMENT...
+# Usage: upgrade.sh MACHINE-ARGUMENT...
 #
-# Sets up a website with the released programs, and upgrades it. SEVERAL-SITES is true if the
-# release supports a second site and rehearsals, and otherwise false.
+# Sets up a website with the released programs, and upgrades it.
 set -euo pipefail
-several_sites=$1
-shift
 mkdir tools
 cp "$(command -v pebble)" tools/
 . "${0%/*}/machine.sh"
@@ -26,7 +23,7 @@ expect_site() {
   expect_response shop.test "$1"
   certificate=$(openssl s_client -connect shop.test:443 </dev/null 2>/dev/null | openssl x509 -noout -fingerprint)
   [ "$certificate" = "${first_certificate:=$certificate}" ] || fail "the certificate has changed"
-  if $several_sites; then expect_response wiki.test wiki; fi
+  expect_response wiki.test wiki
 }
 
 openssl req -config <(printf '[req]\ndistinguished_name=req\n') -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
@@ -46,10 +43,8 @@ echo GREETING=hello >>/etc/dona/web.env
 sed -i 's/--sticky/& --metrics-listen 127.0.0.1:9100/' /etc/dona/dona-proxy.env
 systemctl restart dona-proxy.service
 release v1
-if $several_sites; then
-  mkdir -p /srv/wiki/v1
-  dona setup wiki --domain wiki.test --start v1 -- "$work/current/bin/site" -variant wiki
-fi
+mkdir -p /srv/wiki/v1
+dona setup wiki --domain wiki.test --start v1 -- "$work/current/bin/site" -variant wiki
 expect_site "v1 hello"
 cat /etc/dona/*.env >edited.env
 kill -STOP $pebble # so that only the stored certificate can work
@@ -59,7 +54,7 @@ install_package current
 systemctl restart dona-host.service
 systemctl restart dona-proxy.service
 systemctl restart web@v1.service
-if $several_sites; then systemctl restart wiki@v1.service; fi
+systemctl restart wiki@v1.service
 expect_site "v1 hello"
 dona store check
 
@@ -89,9 +84,7 @@ echo "== Release another version"
 release v2
 until dona rollout promote web --all 2>/dev/null; do sleep 0.2; done
 expect_site "v2 hello"
-rehearses=false
-if [[ $(dona export web) = *"rehearse: true"* ]]; then rehearses=true; fi
-[ $rehearses = "$several_sites" ] || fail "the upgrade has changed rehearse to $rehearses"
+[[ $(dona export web) = *"rehearse: true"* ]] || fail "the upgrade has turned off the rehearsal"
 
 echo "== Join a second machine with the release's invitation"
 unshare --mount bash -ec '
