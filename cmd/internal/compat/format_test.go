@@ -4,6 +4,7 @@ package compat
 
 import (
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/dodona-project/dodona/host/store"
@@ -26,7 +27,8 @@ func (c *cluster) skipADay() {
 	}
 	target, err := redis.ParseURL(c.local("redis://127.0.0.1:6390"))
 	must(t, err)
-	s, err := redis.Open(t.Context(), redis.Options{Target: target, Dir: t.TempDir()})
+	must(t, os.Mkdir(c.Path("backdating"), 0o700))
+	s, err := redis.Open(t.Context(), redis.Options{Target: target, Dir: c.Path("backdating")})
 	must(t, err)
 	defer func() { must(t, s.Close()) }()
 	systest.Within(t, patience, func() error {

@@ -149,9 +149,16 @@ func (c *cluster) awaitPromotion() {
 func (c *cluster) awaitCallers(reached func(*donav1.RolloutStatus) bool) {
 	c.t.Helper()
 	systest.Within(c.t, patience, func() error {
-		status := query(c.deployment, &donav1.StatusReply{}, "status pay")
-		if !reached(status.GetRollout()) || status.GetWatchers().GetOnCurrentVersion() < 3 {
-			return fmt.Errorf("the rollout is %v, with the callers %v", status.GetRollout(), status.GetWatchers())
+		var applied uint32
+		for host := range strings.SplitSeq(c.address, ",") { // each counts its own callers
+			status := query(c.deployment, &donav1.StatusReply{}, "status pay --host "+host)
+			if !reached(status.GetRollout()) {
+				return fmt.Errorf("the rollout at %s is %v", host, status.GetRollout())
+			}
+			applied += status.GetWatchers().GetOnCurrentVersion()
+		}
+		if want := len(c.proxies) + 1; int(applied) != want {
+			return fmt.Errorf("%d of %d callers have the newest snapshot", applied, want)
 		}
 		return nil
 	})
