@@ -68,6 +68,7 @@ func (d *deployment) expectFormatRefused(args ...string) {
 // fill starts a released host and stores every kind of record that it has. The checks are for the
 // records that records omits.
 func (d *deployment) fill() (checks []func()) {
+	d.configureHost("audit.summary_interval: 1h") // so that some call totals are not chained yet
 	d.trustSigningKey()
 	checks = []func(){
 		d.startWithOperatorRecords(), d.storeFlagHistory(), d.storeClusterPlugin(), d.storeAutomaticServices(), d.storeStickyCookies(),
