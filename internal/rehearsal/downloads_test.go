@@ -60,6 +60,7 @@ func TestDownloadReplacedByAnErrorMessage(t *testing.T) {
 		"text":                      {pdf, sized("text/plain", textError), "returns text/plain"},
 		"text as HTML":              {pdf, sized("text/html", textError), "returns text/html"},
 		"XML":                       {pdf, sized("application/xml", "<Error>NoSuchKey</Error>"), "returns application/xml"},
+		"text with the file's type": {pdf, sized("application/pdf", textError), "is a short text"},
 		"no bytes":                  {pdf, sized("application/pdf", ""), "is empty"},
 		"status 204":                {pdf, status(204), "is empty"},
 		"no bytes, no length":       {unsized("application/pdf", pdfFile), sized("application/pdf", ""), "is empty"},
@@ -89,7 +90,11 @@ func TestHealthyDownloadsPass(t *testing.T) {
 		stable, canary http.HandlerFunc
 		needsGET       bool
 	}{
-		"shorter":                 {pdf, sized("application/pdf", pdfFile[:20]), false},
+		"shorter":                 {pdf, sized("application/pdf", pdfFile[:600]), false},
+		"much shorter":            {pdf, sized("application/pdf", pdfFile[:20]), true},
+		"short on both":           {sized("application/pdf", pdfFile[:30]), sized("application/pdf", pdfFile[:20]), false},
+		"shorter table":           {sized("text/csv", csvFile), sized("text/csv", "tea,3\n"), false},
+		"shorter untyped table":   {sized("application/octet-stream", csvFile), sized("application/octet-stream", "tea,3\n"), true},
 		"no length":               {pdf, unsized("application/pdf", pdfFile), false},
 		"length 0 on both":        {zeroForHEAD("application/pdf", pdfFile), zeroForHEAD("application/pdf", pdfFile), false},
 		"empty on both":           {sized("text/csv", ""), sized("text/csv", ""), false},

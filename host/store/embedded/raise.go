@@ -31,7 +31,8 @@ func (f *file) raiseFormat(log hclog.Logger) error {
 	return nil
 }
 
-// copyTo replaces path atomically.
+// copyTo writes path atomically. It keeps the copy of an earlier upgrade under another name, because
+// the store may have been emptied since.
 func (f *file) copyTo(path string) error {
 	fresh := filepath.Join(f.dir, freshName)
 	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -48,6 +49,11 @@ func (f *file) copyTo(path string) error {
 	})
 	if err := errors.Join(err, out.Sync(), out.Close()); err != nil {
 		return err
+	}
+	if earlier, err := os.Lstat(path); err == nil && earlier.Mode().IsRegular() {
+		if err := os.Rename(path, path+".aside-"+earlier.ModTime().UTC().Format("20060102T150405.000Z")); err != nil {
+			return err
+		}
 	}
 	if err := os.Rename(fresh, path); err != nil {
 		return err

@@ -55,6 +55,23 @@ func TestOpenRaisesTheFormatAfterACopy(t *testing.T) {
 	}
 }
 
+func TestASecondUpgradeKeepsTheFirstCopy(t *testing.T) {
+	dir := earlierStore(t, 3)
+	noError(t, reopen(t, dir).Close())
+	first, err := os.ReadFile(filepath.Join(dir, "store.db.format-1"))
+	noError(t, err)
+	noError(t, os.Rename(filepath.Join(earlierStore(t, 0), dataName), filepath.Join(dir, dataName)))
+	noError(t, reopen(t, dir).Close())
+
+	aside, _ := filepath.Glob(filepath.Join(dir, "store.db.format-1.aside-*"))
+	if len(aside) != 1 {
+		t.Fatalf("the earlier copies are %v", aside)
+	}
+	if kept, err := os.ReadFile(aside[0]); err != nil || !bytes.Equal(kept, first) {
+		t.Errorf("the first copy has changed: %v", err)
+	}
+}
+
 func TestTheFormatStaysWithoutACopy(t *testing.T) {
 	dir := earlierStore(t, 3)
 	obstacle := filepath.Join(dir, "store.db.format-1")

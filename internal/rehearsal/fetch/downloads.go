@@ -19,6 +19,9 @@ const (
 	maxFalseLeads = 20
 	// signatureLength is how many bytes identify a file's format, as "%PDF" does.
 	signatureLength = 4
+	// maxMessageBytes is the length up to which a file of a binary type may be an error message. A
+	// server that derives the type from the file's name keeps it for its errors.
+	maxMessageBytes = 512
 )
 
 // Originals has stable's side of the downloads that the canary may have replaced with an error
@@ -60,8 +63,14 @@ func suggestedProblem(r *Response) string {
 		return fmt.Sprintf("returns %.64s", r.MediaType)
 	case r.length == 0:
 		return "is empty"
+	case isShortForItsType(r):
+		return "is a short text instead of the file"
 	}
 	return ""
+}
+
+func isShortForItsType(r *Response) bool {
+	return r.length > 0 && r.length <= maxMessageBytes && !strings.HasPrefix(r.MediaType, "text/")
 }
 
 // replacementOf returns the problem of a download that has succeeded on the canary, or "". It may
@@ -92,7 +101,8 @@ func (v *Variant) replacementOf(ctx context.Context, a Asset, r *Response) strin
 func mayBeReplaced(before, after *Response) bool {
 	hasSameLength := after.length > 0 && after.length == before.length
 	becameEmpty := after.length == 0 && before.length != 0
-	return becameEmpty || becameMessage(before, after) && !hasSameLength
+	becameShort := isShortForItsType(after) && messageFormat(after.MediaType) == "" && before.length > maxMessageBytes
+	return becameEmpty || becameShort || becameMessage(before, after) && !hasSameLength
 }
 
 func becameMessage(before, after *Response) bool {
@@ -123,8 +133,11 @@ func (o *Originals) confirm(ctx context.Context, a Asset, after *Response) strin
 // isMessageInPlaceOf tells an error message from the same kind of file with another media type.
 func isMessageInPlaceOf(before, after *Response) bool {
 	signature := before.Body[:min(len(before.Body), signatureLength)]
-	if !becameMessage(before, after) || bytes.HasPrefix(after.Body, signature) {
+	if bytes.HasPrefix(after.Body, signature) {
 		return false
+	}
+	if !becameMessage(before, after) {
+		return !isText(before.Body)
 	}
 	wasUntyped := before.MediaType == "" || before.MediaType == "application/octet-stream"
 	hasGainedType := wasUntyped && isText(before.Body) && after.MediaType == "text/plain"
