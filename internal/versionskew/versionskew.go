@@ -31,6 +31,11 @@ func OfClient(client, host string) Skew { return within(client, host, 0) }
 // OfPeer accepts another host that is at most one minor version older or newer.
 func OfPeer(peer, host string) Skew { return within(peer, host, 1) }
 
+// SameRelease reports whether two versions have the same major and minor numbers.
+func SameRelease(a, b string) bool {
+	return OfClient(a, b) == Supported && OfClient(b, a) == Supported
+}
+
 func within(other, host string, maxAhead int) Skew {
 	if other == host {
 		return Supported

@@ -21,8 +21,7 @@ func (n *Node) CheckVersions(ctx context.Context) error {
 	if !n.o.Shared {
 		return nil
 	}
-	peers, err := n.unsupportedPeers(ctx)
-	if err != nil || len(peers) == 0 {
+	if obstacle, err := n.obstacleToJoining(ctx); obstacle == nil {
 		return err
 	}
 	// The record of a host that was just killed still looks live.
@@ -31,10 +30,25 @@ func (n *Node) CheckVersions(ctx context.Context) error {
 		return ctx.Err()
 	case <-time.After(memberGone + time.Second):
 	}
-	if peers, err = n.unsupportedPeers(ctx); err != nil || len(peers) == 0 {
+	obstacle, err := n.obstacleToJoining(ctx)
+	if obstacle == nil {
 		return err
 	}
-	return fmt.Errorf("%w: %s", store.ErrRefused, n.describeSkew(peers[0]))
+	return fmt.Errorf("%w: %s", store.ErrRefused, n.describeSkew(obstacle))
+}
+
+// obstacleToJoining returns an unsupported host, or nil. That is no obstacle while a host of this
+// release runs too. Then it is the one that has joined, and must not block the others' restarts.
+func (n *Node) obstacleToJoining(ctx context.Context) (*statev1.HostRecord, error) {
+	peers, err := n.LivePeers(ctx)
+	at := slices.IndexFunc(peers, n.isUnsupported)
+	hasOwnRelease := slices.ContainsFunc(peers, func(peer *statev1.HostRecord) bool {
+		return versionskew.SameRelease(peer.Version, n.o.Version)
+	})
+	if err != nil || at < 0 || hasOwnRelease {
+		return nil, err
+	}
+	return peers[at], nil
 }
 
 // WatchVersions raises an alarm for each unsupported host that joins later, until ctx ends.
@@ -47,21 +61,26 @@ func (n *Node) WatchVersions(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		peers, _ := n.unsupportedPeers(ctx) // the store reports its own state
+		peers, _ := n.LivePeers(ctx) // the store reports its own state
 		for _, peer := range peers {
-			n.o.Alarms.RaiseFor(versionAlarmKey+peer.Id, n.describeSkew(peer), 3*versionPoll)
+			if n.isUnsupported(peer) {
+				n.o.Alarms.RaiseFor(versionAlarmKey+peer.Id, n.describeSkew(peer), 3*versionPoll)
+			}
 		}
 	}
 }
 
-func (n *Node) unsupportedPeers(ctx context.Context) (peers []*statev1.HostRecord, err error) {
+// LivePeers is [Node.Peers] in a transaction of its own.
+func (n *Node) LivePeers(ctx context.Context) (peers []*statev1.HostRecord, err error) {
 	err = n.store.View(ctx, func(tx store.ReadTx) (err error) {
 		peers, err = n.Peers(tx)
 		return err
 	})
-	return slices.DeleteFunc(peers, func(peer *statev1.HostRecord) bool {
-		return versionskew.OfPeer(peer.Version, n.o.Version) == versionskew.Supported
-	}), err
+	return peers, err
+}
+
+func (n *Node) isUnsupported(peer *statev1.HostRecord) bool {
+	return versionskew.OfPeer(peer.Version, n.o.Version) != versionskew.Supported
 }
 
 func (n *Node) describeSkew(peer *statev1.HostRecord) string {

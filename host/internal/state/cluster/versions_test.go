@@ -79,6 +79,23 @@ func TestAHostJoinsOnlyWithinOneMinorVersion(t *testing.T) {
 	}
 }
 
+func TestAnUnsupportedHostBlocksNoRestartOfTheOthers(t *testing.T) {
+	for other, joins := range map[string]bool{"0.12.7": true, "0.11.0": false} {
+		withStore(t, func(t *testing.T, s store.Store) {
+			running := New(Options{Store: s, Shared: true, HostID: "other", Version: other})
+			ctx, stop := context.WithCancel(t.Context())
+			go func() { _ = running.RunMembership(ctx, "", func() []string { return nil }) }()
+			runPeer(t, s, "0.10.0", store.Format)
+			err := New(Options{Store: s, Shared: true, HostID: "self", Version: "0.12.0"}).CheckVersions(t.Context())
+			if (err == nil) != joins {
+				t.Errorf("beside %s: got %v", other, err)
+			}
+			stop()
+			synctest.Wait()
+		})
+	}
+}
+
 // earlierFormat is a store that has format 1 until it is raised.
 type earlierFormat struct {
 	store.Store

@@ -121,9 +121,8 @@ func (h *Handle) Loops(address string, caKeys func() []string) []loop.Loop {
 }
 
 // Peers returns the other hosts that have sent a heartbeat recently.
-func (h *Handle) Peers(ctx context.Context) (peers []*statev1.HostRecord, err error) {
-	err = h.Store.View(ctx, func(tx store.ReadTx) (err error) { peers, err = h.Cluster.Peers(tx); return err })
-	return peers, err
+func (h *Handle) Peers(ctx context.Context) ([]*statev1.HostRecord, error) {
+	return h.Cluster.LivePeers(ctx)
 }
 
 // Operations returns the operator actions that this kind of store supports.
