@@ -21,7 +21,7 @@ func (h *Host) apiOptions() api.Options {
 		},
 		HostAdmin: &api.HostAdmin{
 			HostID: st.HostID, Version: buildVersion, Store: st.Store, Actions: audit.Guard(st.Store), Audit: st.Audit,
-			Plugins: h.plugins, TypedAlarms: h.alarms.Listed, Stopping: h.stopping, Operate: st.Operations(), Identities: h.identity.Issuer(),
+			Plugins: h.plugins, Alarms: h.alarms.Listed, Stopping: h.stopping, Operate: st.Operations(), Identities: h.identity.Issuer(),
 			Pins: h.cluster.pins,
 		},
 	}

@@ -9,14 +9,13 @@ import (
 	"github.com/dodona-project/dodona/host/internal/api/authz"
 )
 
-// These types are not aliases, because apidiff reports a type that moves to another package
-// as an incompatible change. Package admission documents their fields and methods.
+// Package admission documents these types.
 type (
-	Identity    admission.Identity
-	Revocations admission.Revocations
-	Environment admission.Environment
-	Caps        admission.Caps
-	Bounds      admission.Bounds
+	Identity    = admission.Identity
+	Revocations = admission.Revocations
+	Environment = admission.Environment
+	Caps        = admission.Caps
+	Bounds      = admission.Bounds
 )
 
 // The actors of callers that have no credential.

@@ -35,6 +35,7 @@ import (
 	"github.com/dodona-project/dodona/host/identity"
 	"github.com/dodona-project/dodona/host/internal/domain/evaluation"
 	"github.com/dodona-project/dodona/host/internal/domain/pluginpins"
+	"github.com/dodona-project/dodona/host/internal/support/alarm"
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/pool"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -234,7 +235,7 @@ func newEdge(t *testing.T, options ...option) *edge {
 			Archive: audit.NewRetention(audit.RetainOptions{Store: st, Log: ledger, Dir: t.TempDir()}),
 			Pins: &pluginpins.Service{Store: st, Audit: ledger, HostID: "h1",
 				Hosts: func(store.ReadTx, time.Duration) ([]*statev1.HostRecord, error) { return nil, nil }},
-			Plugins: fake, Alarms: func() []string { return nil }, Stopping: stopping, Identities: issuer,
+			Plugins: fake, Alarms: new(alarm.Set).Listed, Stopping: stopping, Identities: issuer,
 			Operate: api.StoreOperations{
 				Check:  func(ctx context.Context) (fsck.Report, error) { return fsck.Run(ctx, st, "example.org") },
 				Backup: func(w io.Writer) error { _, err := w.Write(backupOfATest); return err },

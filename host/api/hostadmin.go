@@ -28,15 +28,13 @@ type HostAdmin struct {
 	Audit    *audit.Log
 	Sessions *session.Registry // nil while the host waits for its store
 	Plugins  Plugins
-	Alarms   func() []string // what people should know of, besides frozen removals
-	Stopping <-chan struct{} // closed when streams have to end
+	Alarms   func() []alarm.Alarm // what people should know of, besides frozen removals
+	Stopping <-chan struct{}      // closed when streams have to end
 
 	Operate    StoreOperations
 	Identities *identity.Issuer    // nil: this host issues none, or waits for its store
 	Archive    *audit.Retention    // nil while the host waits for its store
 	Pins       *pluginpins.Service // likewise
-
-	TypedAlarms func() []alarm.Alarm // replaces Alarms, if set
 }
 
 // GetHost shows what this host is and how it is. It answers while the store does not.
@@ -49,7 +47,7 @@ func (s *HostAdmin) GetHost(ctx context.Context, _ *donav1.GetHostRequest) (*don
 	if s.Operate.FormatDue != nil {
 		h.FormatUpgradeUnix = max(s.Operate.FormatDue().Unix(), 0)
 	}
-	for _, a := range s.ownAlarms() {
+	for _, a := range s.Alarms() {
 		addAlarm(h, a)
 	}
 	if err := s.fromStore(ctx, h); err != nil && !away(err) {
@@ -89,16 +87,6 @@ func (s *HostAdmin) fromStore(ctx context.Context, h *donav1.HostStatus) (err er
 		addAlarm(h, alarm.Alarm{Source: "session", Service: service, Text: text})
 	}
 	return err
-}
-
-func (s *HostAdmin) ownAlarms() (alarms []alarm.Alarm) {
-	if s.TypedAlarms != nil {
-		return s.TypedAlarms()
-	}
-	for _, text := range s.Alarms() {
-		alarms = append(alarms, alarm.Alarm{Text: text})
-	}
-	return alarms
 }
 
 // addAlarm keeps the two lists of a status in step.

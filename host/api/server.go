@@ -96,8 +96,8 @@ func NewEdge(o Options) (*Edge, error) {
 				o.ControlPlane.Sessions.AwaitReconnects()
 			}
 		},
-		Environment: o.Environment, Published: admission.Environment(o.Published), Version: o.HostAdmin.Version, Alarms: o.Alarms,
-		Caps: admission.Caps(o.Caps), Bounds: admission.Bounds(o.Bounds), SendTimeout: o.SendTimeout, Memory: o.Memory,
+		Environment: o.Environment, Published: o.Published, Version: o.HostAdmin.Version, Alarms: o.Alarms,
+		Caps: o.Caps, Bounds: o.Bounds, SendTimeout: o.SendTimeout, Memory: o.Memory,
 		Codec: xdsCodec{snapshot.Codec()}, Logger: o.Logger, Registerer: o.Registerer,
 	})
 	if err != nil {

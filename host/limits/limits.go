@@ -46,7 +46,6 @@ const (
 	AnalysisQueries = 16
 	QueryLen        = 4 << 10
 	URLLen          = 2 << 10
-	QueryTimeoutMS  = 5_000 // Deprecated: use MaxQueryTimeoutMS.
 
 	MaxQueryTimeoutMS       = 60_000
 	MaxTestTimeoutMS        = 30 * 60_000 // of a check that runs once

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -206,8 +205,7 @@ func TestShortfall(t *testing.T) {
 	_, err := w.p.Extract(w.ctx, operator, req)
 	refusedAs(t, "all are owned", err, refusal.Exhausted)
 	sent := rpcstatus.FromError(hclog.NewNullLogger(), "Extract", err)
-	if info := reason.Info(sent); info.GetReason() != "no_proxy" || info.GetMetadata()["cause"] != string(reason.ProxiesDraining) ||
-		reason.Of(status.Error(status.Code(sent), err.Error())) != reason.ProxiesDraining {
+	if info := reason.Info(sent); info.GetReason() != "no_proxy" || reason.Of(sent) != reason.ProxiesDraining {
 		t.Errorf("clients would not wait for the drain after %v with %v", sent, info)
 	}
 	w.allocate()

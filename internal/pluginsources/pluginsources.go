@@ -1,5 +1,5 @@
 // Package pluginsources passes the sources that the module's root package embeds to dona plugin
-// new. The root package is public, so it cannot export them without making them a permanent API.
+// new, so that the root package exports nothing.
 package pluginsources
 
 import "io/fs"

@@ -40,11 +40,6 @@ var (
 	digestGrammar   = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 )
 
-// NameWords describes valid plugin names.
-//
-// Deprecated: use NameRule.
-const NameWords = "1 to 63 of a-z, 0-9 and -"
-
 // NameRule describes valid plugin names in error messages.
 const NameRule = "1 to 63 characters from a-z, 0-9 and -"
 

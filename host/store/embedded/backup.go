@@ -65,11 +65,8 @@ type BackupInfo struct {
 	ArchiveFiles int
 }
 
-// InspectBackup verifies a backup's audit archive. [ReadFile] verifies its store.
-func InspectBackup(path string) (BackupInfo, error) { return ReadBackup(path, nil) }
-
-// ReadBackup is InspectBackup that also calls fn, if it is not nil, with the archive's
-// files. They are readable until fn returns.
+// ReadBackup verifies a backup's audit archive; [ReadFile] verifies its store. It calls fn, if that
+// is not nil, with the archive's files. They are readable until fn returns.
 func ReadBackup(path string, fn func(BackupInfo, map[string]*io.SectionReader) error) (BackupInfo, error) {
 	if err := datadir.CheckFile(path); err != nil {
 		return BackupInfo{}, err

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/dodona-project/dodona/host/config"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/host/store/redis"
 )
@@ -157,20 +156,5 @@ func TestMemoryFile(t *testing.T) {
 		if text, _ := os.ReadFile(file); string(text) != tt.text {
 			t.Errorf("%s: the file was changed", name)
 		}
-	}
-}
-
-// apidiff cannot follow the aliases, so this test uses all that was released.
-func TestTargetKeepsItsReleasedAPI(t *testing.T) {
-	target := redis.Target{
-		Kind: redis.Sentinel, Addrs: []string{"a:1"}, Master: "m", DB: 2, User: "u", TLS: true, Cluster: "c",
-		PasswordFile: "", SentinelPasswordFile: "", CAFile: "", ServerName: "", CertFile: "", KeyFile: "", SentinelUser: "",
-	}
-	o := redis.Options{Target: config.Config{Redis: target}.Redis}
-	if got := o.Target.String(); got != "rediss+sentinel://u@a:1/m/2" || o.Target.Check() == nil {
-		t.Errorf("got %s, and %v for a user without a password", got, o.Target.Check())
-	}
-	if kinds := [...]redis.Kind{redis.Standalone, redis.Sentinel, redis.Cluster}; kinds != [...]redis.Kind{0, 1, 2} {
-		t.Errorf("the kinds are %v", kinds)
 	}
 }

@@ -5122,7 +5122,7 @@ type Exposure struct {
 	UnitDigest    []byte                 `protobuf:"bytes,5,opt,name=unit_digest,json=unitDigest,proto3" json:"unit_digest,omitempty"` // SHA-256 of the unit, which is never sent itself
 	UnixMs        int64                  `protobuf:"varint,6,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	ConfigVersion uint64                 `protobuf:"varint,7,opt,name=config_version,json=configVersion,proto3" json:"config_version,omitempty"`
-	Count         uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"` // number of units; 0 = 1. Set it only after an ack with exposure_counts
+	Count         uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"` // number of units; 0 = 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5402,7 +5402,7 @@ type ReportAck struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	AcceptedSequence uint64                 `protobuf:"varint,1,opt,name=accepted_sequence,json=acceptedSequence,proto3" json:"accepted_sequence,omitempty"`
 	Dropped          uint32                 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
-	ExposureCounts   bool                   `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // this host understands Exposure.count
+	ExposureCounts   bool                   `protobuf:"varint,3,opt,name=exposure_counts,json=exposureCounts,proto3" json:"exposure_counts,omitempty"` // always true: the host accepts Exposure.count
 	// Services whose canary this report cannot get rolled back. The caller should avoid a
 	// failing one by itself.
 	UnattendedServices []string `protobuf:"bytes,4,rep,name=unattended_services,json=unattendedServices,proto3" json:"unattended_services,omitempty"`

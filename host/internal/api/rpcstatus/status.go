@@ -141,11 +141,11 @@ func ParseError(err error) error {
 	return status.Error(codes.InvalidArgument, Truncate("cannot parse the message: "+err.Error()))
 }
 
-func withReason(s *status.Status, released string, cause reason.Reason) *status.Status {
-	if released == "" && cause == "" {
+func withReason(s *status.Status, documented string, cause reason.Reason) *status.Status {
+	if documented == "" && cause == "" {
 		return s
 	}
-	return withDetails(s, reason.Detail(released, cause))
+	return withDetails(s, reason.Detail(documented, cause))
 }
 
 func withRetryDelay(s *status.Status, delay time.Duration) *status.Status {
