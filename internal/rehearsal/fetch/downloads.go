@@ -102,7 +102,8 @@ func mayBeReplaced(before, after *Response) bool {
 	hasSameLength := after.length > 0 && after.length == before.length
 	becameEmpty := after.length == 0 && before.length != 0
 	becameShort := isShortForItsType(after) && messageFormat(after.MediaType) == "" && before.length > maxMessageBytes
-	return becameEmpty || becameShort || becameMessage(before, after) && !hasSameLength
+	changedType := becameMessage(before, after) && !hasSameLength
+	return becameEmpty || becameShort || changedType
 }
 
 func becameMessage(before, after *Response) bool {
