@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/reason"
 	controlplanev1 "github.com/dodona-project/dodona/proto/controlplane/v1"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"google.golang.org/grpc"
@@ -91,6 +92,9 @@ func TestChecker(t *testing.T) {
 	}
 	_, err = e.tasks(c, "i1").Recv()
 	refused(t, "nothing to check", err, codes.Unavailable, "nothing to check")
+	if got := reason.Of(err); got != reason.NothingToCheck {
+		t.Errorf("an idle checker would not be ready after the reason %q", got)
+	}
 
 	const n = 12
 	e.checked(n)

@@ -18,8 +18,12 @@ import (
 	"github.com/dodona-project/dodona/host/internal/support/crash"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/reason"
 	"github.com/dodona-project/dodona/sdk/worker/upstream"
 )
+
+var errNothingToCheck = &refusal.Error{Kind: refusal.Unavailable, Cause: reason.NothingToCheck,
+	Text: "nothing to check: no service policy has a probe and no pool configuration is published; retry later"}
 
 // Task is one check that a checker holds.
 type Task struct {
@@ -114,7 +118,7 @@ func (b *Broker) Claim(ctx context.Context, c Claim) (tasks []Task, next time.Du
 		return nil, longSleep, err
 	}
 	if idle { // it counts as there all the same
-		return nil, longSleep, refusal.New(refusal.Unavailable, "nothing to check: no service policy has a probe and no pool configuration is published; retry later")
+		return nil, longSleep, errNothingToCheck
 	}
 	b.noteClaimed(tasks)
 	for _, t := range tasks {

@@ -52,7 +52,7 @@ func (b *Broker) observe(tx store.Tx, batch *reportBatch, plane Reducer, p place
 	if s.Counts {
 		s.Run.AuthFailed = r.ErrorClass == controlplanev1.ErrorClass_ERROR_CLASS_PROXY_AUTH
 	}
-	s.Reason = reason(&statev1.CheckSeen{Result: r.Result, ErrorClass: r.ErrorClass, Detail: r.Detail, Status: r.Status})
+	s.Reason = statusReason(&statev1.CheckSeen{Result: r.Result, ErrorClass: r.ErrorClass, Detail: r.Detail, Status: r.Status})
 	var err error
 	if s.Word, err = b.word(tx, batch.margins, g, t, s); err != nil {
 		return Effect{}, err
@@ -311,7 +311,7 @@ func (b *Broker) lookLanes(ctx context.Context, g group) (alarm, unit string, ta
 					return err
 				}
 				url, _, _ := strings.Cut(t.GetUrl(), "?") // the query may contain a token
-				alarm = fmt.Sprintf("%s, so earlier verdicts are kept and it admits no new proxy: %s: %s", urlDown, url, reason(t.GetSeen()))
+				alarm = fmt.Sprintf("%s, so earlier verdicts are kept and it admits no new proxy: %s: %s", urlDown, url, statusReason(t.GetSeen()))
 			} else if l.BrakedMs != 0 && alarm == "" {
 				alarm = fmt.Sprintf("%d of %d started failing within one check round and have not recovered: failures need confirmation while more than half are failing", len(bad), l.Targets)
 			}

@@ -339,6 +339,6 @@ func (b *Broker) took(g group, was map[string]*statev1.Check, j Judgement) {
 		}
 		b.metrics.moves.WithLabelValues(direction).Inc()
 		b.log.Info(event, "plane", g.plane, "scope", g.scope, "target", m.ID, "to", direction,
-			"failures", m.Health.Failures, "seen", reason(c.GetSeen()))
+			"failures", m.Health.Failures, "seen", statusReason(c.GetSeen()))
 	}
 }

@@ -39,7 +39,7 @@ func (b *Broker) Status(tx store.ReadTx, plane, scope string) (*donav1.CheckStat
 		c := checks[t.ID]
 		h := c.GetHealth()
 		status.Endpoints = append(status.Endpoints, &donav1.EndpointHealth{
-			EndpointId: t.ID, State: donav1.EndpointHealth_State(h.GetHealth()), Out: t.Out, Reason: reason(c.GetSeen()),
+			EndpointId: t.ID, State: donav1.EndpointHealth_State(h.GetHealth()), Out: t.Out, Reason: statusReason(c.GetSeen()),
 			CheckedUnixMs: c.GetSeen().GetAtMs(), FailingUnixMs: h.GetFailingMs(), Failures: h.GetFailures(),
 			Address: t.Address, Variant: t.Variant, Region: t.Region,
 		})
@@ -47,8 +47,8 @@ func (b *Broker) Status(tx store.ReadTx, plane, scope string) (*donav1.CheckStat
 	return status, nil
 }
 
-// reason is an observation in a line for people; empty when there was none.
-func reason(seen *statev1.CheckSeen) string {
+// statusReason is an observation in a line for people; empty when there was none.
+func statusReason(seen *statev1.CheckSeen) string {
 	word := resultWord(seen.GetResult())
 	if word == "" {
 		return ""
