@@ -111,7 +111,9 @@ func startPoolOf(t *testing.T, size int) *pool {
 		p.exits[address], lists[i%2] = exit, append(lists[i%2], address)
 	}
 	check := fmt.Sprintf("{probeConfig: {basic_target: '127.0.0.1:%s'}}", p.port)
-	p.MustDona("pool config publish", s.Write("pool.yaml", fmt.Sprintf(poolConfig, strings.Join(lists[0], ", "), strings.Join(lists[1], ", "), check)))
+	config := fmt.Sprintf(poolConfig, strings.Join(lists[0], ", "), strings.Join(lists[1], ", "), check)
+	// The hosts do not even out a small imbalance, so no proxy may be assigned until both gateways can take it.
+	p.MustDona("pool config publish", s.Write("disabled.yaml", strings.ReplaceAll(config, "protocol:", "enabled: false, protocol:")))
 
 	s.Write("login", password+"\n")
 	for i := range p.gateways {
@@ -122,6 +124,8 @@ func startPoolOf(t *testing.T, size int) *pool {
 			"-listen", g.listen, "-socks-listen", g.socks, "-admin-listen", g.admin, "-access-log", g.accessLog)
 		p.gateways[i] = g
 	}
+	systest.Until(t, "both gateways to run", func() bool { return strings.Count(string(p.MustDona("pool members")), " running ") == len(p.gateways) })
+	p.MustDona("pool config publish", s.Write("pool.yaml", config))
 	systest.Eventually(t, func() error {
 		for _, g := range p.gateways {
 			if n := systest.Metric(g.admin, "proxy_gateway_proxies"); n != fmt.Sprint(size) {

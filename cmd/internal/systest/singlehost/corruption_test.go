@@ -68,7 +68,7 @@ func TestBadData(t *testing.T) {
 		{"of zero length", "empty", nil},
 		{"another file", "not a bbolt file", []byte(strings.Repeat("not a store\n", 1000))},
 		{"with both heads flipped", "", badMeta},
-		{"of a newer format", "format 99, but this version supports format 1", newerFormat},
+		{"of a newer format", "format 99, but this version supports up to 2", newerFormat},
 	} {
 		systest.Must(t, os.WriteFile(name, c.bad, 0o600))
 		stderr, code := h.RunToExit()
