@@ -36,8 +36,16 @@ func TestProcess(t *testing.T) {
 	if got := g.request(nil); got.status != 407 {
 		t.Errorf("without a login: %+v", got)
 	}
-	host.await(t, "the outcome", func() bool {
-		return len(host.outcomes) == 1 && host.outcomes[0].GetSuccess() && host.outcomes[0].GetStatus() == 200 && host.outcomes[0].GetTargetHost() == "shop.example"
+	host.await(t, "the outcomes of both requests", func() bool {
+		if len(host.outcomes) != 2 {
+			return false
+		}
+		served, rejected := host.outcomes[0], host.outcomes[1]
+		if served.GetNoAttempt() { // each is queued after its response
+			served, rejected = rejected, served
+		}
+		reachedTheSite := served.GetSuccess() && served.GetStatus() == 200 && served.GetTargetHost() == "shop.example"
+		return reachedTheSite && rejected.GetNoAttempt()
 	})
 	for name, want := range map[string]string{
 		`answers_total{code="200",own="false"}`: "1", `answers_total{code="407",own="true"}`: "1", `state{state="serving"}`: "1",
