@@ -9,6 +9,7 @@ package donav1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	structpb "google.golang.org/protobuf/types/known/structpb"
 	reflect "reflect"
 	sync "sync"
@@ -5542,7 +5543,13 @@ type StartRolloutRequest struct {
 	ExplorePages uint32 `protobuf:"varint,39,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"`
 	// Compare the shapes of responses, and the uncaught errors that dona run counts.
 	// Absent = the template's value, or else the endpoints', or else false.
-	Inspect       *bool `protobuf:"varint,40,opt,name=inspect,proto3,oneof" json:"inspect,omitempty"`
+	Inspect *bool `protobuf:"varint,40,opt,name=inspect,proto3,oneof" json:"inspect,omitempty"`
+	// "compare", "sequential" or "threshold". If it is empty and there are no overrides, analysis
+	// decides: the built-in comparison or a sequential check selects its gate, and otherwise it is threshold.
+	Gate string `protobuf:"bytes,41,opt,name=gate,proto3" json:"gate,omitempty"`
+	// If present, even without paths, the rollout starts from the service's stored settings and the
+	// host's defaults, and takes only these settings from this message. If absent, every field counts.
+	Overrides     *fieldmaskpb.FieldMask `protobuf:"bytes,42,opt,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5855,6 +5862,20 @@ func (x *StartRolloutRequest) GetInspect() bool {
 		return *x.Inspect
 	}
 	return false
+}
+
+func (x *StartRolloutRequest) GetGate() string {
+	if x != nil {
+		return x.Gate
+	}
+	return ""
+}
+
+func (x *StartRolloutRequest) GetOverrides() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
 }
 
 // A test account for the rehearsal: either page and user, or header. The password, or the value of
@@ -9949,8 +9970,11 @@ type Comparison struct {
 	SuspectedRoutes  []*SuspectedRoute `protobuf:"bytes,15,rep,name=suspected_routes,json=suspectedRoutes,proto3" json:"suspected_routes,omitempty"`     // the strongest evidence first
 	NewErrors        []*UncaughtError  `protobuf:"bytes,16,rep,name=new_errors,json=newErrors,proto3" json:"new_errors,omitempty"`                       // with inspect: those that only the canary has printed and that are not accepted, the most frequent first
 	ErrorsCompared   bool              `protobuf:"varint,17,opt,name=errors_compared,json=errorsCompared,proto3" json:"errors_compared,omitempty"`       // the output of both variants is read; otherwise new_errors is empty
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The calls of all and unidentified after the cold start. The only symptom is slow, which here
+	// means far slower than stable's 99th percentile.
+	Slowest       *ComparedTraffic `protobuf:"bytes,18,opt,name=slowest,proto3" json:"slowest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
@@ -10100,6 +10124,13 @@ func (x *Comparison) GetErrorsCompared() bool {
 		return x.ErrorsCompared
 	}
 	return false
+}
+
+func (x *Comparison) GetSlowest() *ComparedTraffic {
+	if x != nil {
+		return x.Slowest
+	}
+	return nil
 }
 
 // SuspectedRoute is a page, a route or the service, whose recent outcomes are worse on the canary.
@@ -10558,6 +10589,7 @@ type Cohort struct {
 	// Like clients, but of those that the variant served, and a unit counts once however often it
 	// is drawn. In totals only. 0 on both variants = not counted: there are no units, or too many.
 	Visitors      uint64 `protobuf:"varint,7,opt,name=visitors,proto3" json:"visitors,omitempty"`
+	P99Us         uint64 `protobuf:"varint,8,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"` // like p50_us
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10637,6 +10669,13 @@ func (x *Cohort) GetP90Us() uint64 {
 func (x *Cohort) GetVisitors() uint64 {
 	if x != nil {
 		return x.Visitors
+	}
+	return 0
+}
+
+func (x *Cohort) GetP99Us() uint64 {
+	if x != nil {
+		return x.P99Us
 	}
 	return 0
 }
@@ -11332,7 +11371,7 @@ var File_dona_v1_control_proto protoreflect.FileDescriptor
 
 const file_dona_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
+	"\x15dona/v1/control.proto\x12\adona.v1\x1a\x12dona/v1/plan.proto\x1a google/protobuf/field_mask.proto\x1a\x1cgoogle/protobuf/struct.proto\"\a\n" +
 	"\x05Empty\"\x83\a\n" +
 	"\x11EndpointHeartbeat\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1f\n" +
@@ -11779,7 +11818,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\adropped\x18\x02 \x01(\rR\adropped\x12'\n" +
 	"\x0fexposure_counts\x18\x03 \x01(\bR\x0eexposureCounts\x12/\n" +
 	"\x13unattended_services\x18\x04 \x03(\tR\x12unattendedServices\x12\x19\n" +
-	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\x8a\r\n" +
+	"\bdelay_ms\x18\x05 \x01(\rR\adelayMs\"\xd8\r\n" +
 	"\x13StartRolloutRequest\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x0ecanary_variant\x18\x02 \x01(\tR\rcanaryVariant\x12%\n" +
@@ -11824,7 +11863,9 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\rexplore_login\x18% \x01(\v2\x15.dona.v1.ExploreLoginR\fexploreLogin\x12&\n" +
 	"\fbake_seconds\x18& \x01(\rH\x04R\vbakeSeconds\x88\x01\x01\x12#\n" +
 	"\rexplore_pages\x18' \x01(\rR\fexplorePages\x12\x1d\n" +
-	"\ainspect\x18( \x01(\bH\x05R\ainspect\x88\x01\x01B\x0e\n" +
+	"\ainspect\x18( \x01(\bH\x05R\ainspect\x88\x01\x01\x12\x12\n" +
+	"\x04gate\x18) \x01(\tR\x04gate\x128\n" +
+	"\toverrides\x18* \x01(\v2\x1a.google.protobuf.FieldMaskR\toverridesB\x0e\n" +
 	"\f_max_crashesB\x17\n" +
 	"\x15_min_capacity_percentB\x12\n" +
 	"\x10_standby_secondsB\v\n" +
@@ -12364,7 +12405,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x121\n" +
 	"\x15signer_public_key_pem\x18\x03 \x01(\fR\x12signerPublicKeyPem\x12\x1a\n" +
 	"\bevidence\x18\x04 \x03(\fR\bevidence\x12\x18\n" +
-	"\aomitted\x18\x05 \x01(\tR\aomitted\"\xe8\x06\n" +
+	"\aomitted\x18\x05 \x01(\tR\aomitted\"\x9c\a\n" +
 	"\n" +
 	"Comparison\x12*\n" +
 	"\x03all\x18\x01 \x01(\v2\x18.dona.v1.ComparedTrafficR\x03all\x120\n" +
@@ -12385,7 +12426,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\x10suspected_routes\x18\x0f \x03(\v2\x17.dona.v1.SuspectedRouteR\x0fsuspectedRoutes\x125\n" +
 	"\n" +
 	"new_errors\x18\x10 \x03(\v2\x16.dona.v1.UncaughtErrorR\tnewErrors\x12'\n" +
-	"\x0ferrors_compared\x18\x11 \x01(\bR\x0eerrorsCompared\"\xfb\x02\n" +
+	"\x0ferrors_compared\x18\x11 \x01(\bR\x0eerrorsCompared\x122\n" +
+	"\aslowest\x18\x12 \x01(\v2\x18.dona.v1.ComparedTrafficR\aslowest\"\xfb\x02\n" +
 	"\x0eSuspectedRoute\x12\x14\n" +
 	"\x05route\x18\x01 \x01(\tR\x05route\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\tR\asymptom\x12\x16\n" +
@@ -12428,7 +12470,7 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\fbasis_points\x18\x01 \x01(\rR\vbasisPoints\x12\x12\n" +
 	"\x04cold\x18\x02 \x01(\bR\x04cold\x12'\n" +
 	"\x06canary\x18\x03 \x01(\v2\x0f.dona.v1.CohortR\x06canary\x12'\n" +
-	"\x06stable\x18\x04 \x01(\v2\x0f.dona.v1.CohortR\x06stable\"\xe2\x01\n" +
+	"\x06stable\x18\x04 \x01(\v2\x0f.dona.v1.CohortR\x06stable\"\xf9\x01\n" +
 	"\x06Cohort\x12\x1a\n" +
 	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x18\n" +
 	"\aclients\x18\x02 \x01(\x04R\aclients\x12%\n" +
@@ -12436,7 +12478,8 @@ const file_dona_v1_control_proto_rawDesc = "" +
 	"\bsymptoms\x18\x04 \x03(\v2\x15.dona.v1.SymptomCountR\bsymptoms\x12\x15\n" +
 	"\x06p50_us\x18\x05 \x01(\x04R\x05p50Us\x12\x15\n" +
 	"\x06p90_us\x18\x06 \x01(\x04R\x05p90Us\x12\x1a\n" +
-	"\bvisitors\x18\a \x01(\x04R\bvisitors\"\xd1\x02\n" +
+	"\bvisitors\x18\a \x01(\x04R\bvisitors\x12\x15\n" +
+	"\x06p99_us\x18\b \x01(\x04R\x05p99Us\"\xd1\x02\n" +
 	"\fSymptomCount\x12\x18\n" +
 	"\asymptom\x18\x01 \x01(\tR\asymptom\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x18\n" +
@@ -12714,7 +12757,8 @@ var file_dona_v1_control_proto_goTypes = []any{
 	nil,                                  // 132: dona.v1.Release.ConfigEntry
 	nil,                                  // 133: dona.v1.StatusReply.VariantImagesEntry
 	(*Plan)(nil),                         // 134: dona.v1.Plan
-	(*structpb.Struct)(nil),              // 135: google.protobuf.Struct
+	(*fieldmaskpb.FieldMask)(nil),        // 135: google.protobuf.FieldMask
+	(*structpb.Struct)(nil),              // 136: google.protobuf.Struct
 }
 var file_dona_v1_control_proto_depIdxs = []int32{
 	125, // 0: dona.v1.EndpointHeartbeat.labels:type_name -> dona.v1.EndpointHeartbeat.LabelsEntry
@@ -12773,140 +12817,142 @@ var file_dona_v1_control_proto_depIdxs = []int32{
 	70,  // 53: dona.v1.StartRolloutRequest.schedule:type_name -> dona.v1.RolloutStep
 	39,  // 54: dona.v1.StartRolloutRequest.routes:type_name -> dona.v1.Route
 	69,  // 55: dona.v1.StartRolloutRequest.explore_login:type_name -> dona.v1.ExploreLogin
-	135, // 56: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
-	11,  // 57: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
-	12,  // 58: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
-	13,  // 59: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
-	15,  // 60: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
-	78,  // 61: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
-	70,  // 62: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
-	76,  // 63: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
-	77,  // 64: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
-	75,  // 65: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
-	14,  // 66: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
-	73,  // 67: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
-	73,  // 68: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
-	16,  // 69: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
-	127, // 70: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
-	128, // 71: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
-	18,  // 72: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
-	2,   // 73: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
-	19,  // 74: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
-	129, // 75: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
-	130, // 76: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
-	131, // 77: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
-	132, // 78: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
-	20,  // 79: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	68,  // 80: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
-	20,  // 81: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
-	21,  // 82: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
-	42,  // 83: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
-	135, // 84: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
-	135, // 85: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
-	32,  // 86: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
-	74,  // 87: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
-	79,  // 88: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
-	85,  // 89: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
-	99,  // 90: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
-	100, // 91: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
-	103, // 92: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
-	98,  // 93: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
-	97,  // 94: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
-	95,  // 95: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
-	133, // 96: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
-	37,  // 97: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
-	91,  // 98: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
-	92,  // 99: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
-	93,  // 100: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
-	94,  // 101: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
-	96,  // 102: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
-	22,  // 103: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
-	42,  // 104: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
-	135, // 105: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
-	135, // 106: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
-	1,   // 107: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
-	66,  // 108: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
-	100, // 109: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
-	81,  // 110: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
-	83,  // 111: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
-	118, // 112: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
-	118, // 113: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
-	118, // 114: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
-	118, // 115: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
-	118, // 116: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
-	118, // 117: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
-	118, // 118: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
-	58,  // 119: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
-	117, // 120: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
-	116, // 121: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
-	27,  // 122: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
-	123, // 123: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
-	4,   // 124: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
-	120, // 125: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
-	120, // 126: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
-	119, // 127: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
-	120, // 128: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
-	120, // 129: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
-	121, // 130: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
-	4,   // 131: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
-	3,   // 132: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
-	124, // 133: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
-	123, // 134: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
-	23,  // 135: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
-	17,  // 136: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
-	25,  // 137: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
-	31,  // 138: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
-	51,  // 139: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
-	101, // 140: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
-	28,  // 141: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
-	49,  // 142: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
-	68,  // 143: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
-	72,  // 144: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
-	40,  // 145: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
-	80,  // 146: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
-	82,  // 147: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
-	84,  // 148: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
-	86,  // 149: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
-	87,  // 150: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
-	88,  // 151: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
-	89,  // 152: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
-	89,  // 153: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
-	111, // 154: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
-	104, // 155: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
-	106, // 156: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
-	108, // 157: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
-	109, // 158: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
-	110, // 159: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
-	113, // 160: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
-	30,  // 161: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
-	32,  // 162: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
-	67,  // 163: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
-	102, // 164: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
-	29,  // 165: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
-	24,  // 166: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
-	24,  // 167: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
-	74,  // 168: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
-	24,  // 169: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
-	81,  // 170: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
-	83,  // 171: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
-	85,  // 172: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
-	24,  // 173: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
-	24,  // 174: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
-	24,  // 175: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
-	90,  // 176: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
-	90,  // 177: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
-	112, // 178: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
-	105, // 179: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
-	107, // 180: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
-	24,  // 181: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
-	24,  // 182: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
-	24,  // 183: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
-	114, // 184: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
-	161, // [161:185] is the sub-list for method output_type
-	137, // [137:161] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	135, // 56: dona.v1.StartRolloutRequest.overrides:type_name -> google.protobuf.FieldMask
+	136, // 57: dona.v1.AnalysisQuery.config:type_name -> google.protobuf.Struct
+	11,  // 58: dona.v1.AnalysisQuery.when:type_name -> dona.v1.AnalysisQuery.When
+	12,  // 59: dona.v1.ControlRolloutRequest.action:type_name -> dona.v1.ControlRolloutRequest.Action
+	13,  // 60: dona.v1.Alert.kind:type_name -> dona.v1.Alert.Kind
+	15,  // 61: dona.v1.RolloutStatus.state:type_name -> dona.v1.RolloutStatus.State
+	78,  // 62: dona.v1.RolloutStatus.analysis:type_name -> dona.v1.AnalysisResult
+	70,  // 63: dona.v1.RolloutStatus.schedule:type_name -> dona.v1.RolloutStep
+	76,  // 64: dona.v1.RolloutStatus.bake:type_name -> dona.v1.BakeStatus
+	77,  // 65: dona.v1.RolloutStatus.after_promotion:type_name -> dona.v1.AfterPromotionStatus
+	75,  // 66: dona.v1.RolloutStatus.summary:type_name -> dona.v1.ReleaseSummary
+	14,  // 67: dona.v1.RolloutStatus.cause:type_name -> dona.v1.RolloutStatus.Cause
+	73,  // 68: dona.v1.RolloutStatus.typed_warnings:type_name -> dona.v1.Alert
+	73,  // 69: dona.v1.RolloutStatus.typed_alarms:type_name -> dona.v1.Alert
+	16,  // 70: dona.v1.ReleaseSummary.level:type_name -> dona.v1.ReleaseSummary.Level
+	127, // 71: dona.v1.ReleaseSummary.evidence:type_name -> dona.v1.ReleaseSummary.Evidence
+	128, // 72: dona.v1.ReleaseSummary.actions:type_name -> dona.v1.ReleaseSummary.Action
+	18,  // 73: dona.v1.AfterPromotionStatus.state:type_name -> dona.v1.AfterPromotionStatus.State
+	2,   // 74: dona.v1.AnalysisResult.verdict:type_name -> dona.v1.Verdict
+	19,  // 75: dona.v1.AnalysisResult.cause:type_name -> dona.v1.AnalysisResult.Cause
+	129, // 76: dona.v1.RegisterArtifactRequest.labels:type_name -> dona.v1.RegisterArtifactRequest.LabelsEntry
+	130, // 77: dona.v1.Artifact.labels:type_name -> dona.v1.Artifact.LabelsEntry
+	131, // 78: dona.v1.CreateReleaseRequest.config:type_name -> dona.v1.CreateReleaseRequest.ConfigEntry
+	132, // 79: dona.v1.Release.config:type_name -> dona.v1.Release.ConfigEntry
+	20,  // 80: dona.v1.StartDeploymentRequest.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	68,  // 81: dona.v1.StartDeploymentRequest.canary:type_name -> dona.v1.StartRolloutRequest
+	20,  // 82: dona.v1.Deployment.strategy:type_name -> dona.v1.StartDeploymentRequest.Strategy
+	21,  // 83: dona.v1.Deployment.state:type_name -> dona.v1.Deployment.State
+	42,  // 84: dona.v1.SetServicePolicyRequest.residency:type_name -> dona.v1.ResidencyPolicy
+	136, // 85: dona.v1.SetServicePolicyRequest.strategy_config:type_name -> google.protobuf.Struct
+	136, // 86: dona.v1.SetServicePolicyRequest.probe_config:type_name -> google.protobuf.Struct
+	32,  // 87: dona.v1.StatusReply.config:type_name -> dona.v1.ConfigSnapshot
+	74,  // 88: dona.v1.StatusReply.rollout:type_name -> dona.v1.RolloutStatus
+	79,  // 89: dona.v1.StatusReply.stats:type_name -> dona.v1.VariantStats
+	85,  // 90: dona.v1.StatusReply.deployments:type_name -> dona.v1.Deployment
+	99,  // 91: dona.v1.StatusReply.watchers:type_name -> dona.v1.WatcherSummary
+	100, // 92: dona.v1.StatusReply.ingresses:type_name -> dona.v1.Ingress
+	103, // 93: dona.v1.StatusReply.shared:type_name -> dona.v1.SharedService
+	98,  // 94: dona.v1.StatusReply.exposures:type_name -> dona.v1.ExposureCount
+	97,  // 95: dona.v1.StatusReply.policy:type_name -> dona.v1.ServicePolicy
+	95,  // 96: dona.v1.StatusReply.checks:type_name -> dona.v1.CheckStatus
+	133, // 97: dona.v1.StatusReply.variant_images:type_name -> dona.v1.StatusReply.VariantImagesEntry
+	37,  // 98: dona.v1.StatusReply.starting_endpoints:type_name -> dona.v1.Endpoint
+	91,  // 99: dona.v1.StatusReply.health:type_name -> dona.v1.ServiceHealth
+	92,  // 100: dona.v1.ServiceHealth.outage:type_name -> dona.v1.Outage
+	93,  // 101: dona.v1.ServiceHealth.callers:type_name -> dona.v1.CallerStatus
+	94,  // 102: dona.v1.ServiceHealth.errors:type_name -> dona.v1.EndpointError
+	96,  // 103: dona.v1.CheckStatus.endpoints:type_name -> dona.v1.EndpointHealth
+	22,  // 104: dona.v1.EndpointHealth.state:type_name -> dona.v1.EndpointHealth.State
+	42,  // 105: dona.v1.ServicePolicy.residency:type_name -> dona.v1.ResidencyPolicy
+	136, // 106: dona.v1.ServicePolicy.strategy_config:type_name -> google.protobuf.Struct
+	136, // 107: dona.v1.ServicePolicy.probe_config:type_name -> google.protobuf.Struct
+	1,   // 108: dona.v1.ExposureCount.reason:type_name -> dona.v1.Reason
+	66,  // 109: dona.v1.WatcherSummary.rejected:type_name -> dona.v1.AppliedConfig
+	100, // 110: dona.v1.IngressRules.rules:type_name -> dona.v1.Ingress
+	81,  // 111: dona.v1.ListArtifactsReply.artifacts:type_name -> dona.v1.Artifact
+	83,  // 112: dona.v1.ListReleasesReply.releases:type_name -> dona.v1.Release
+	118, // 113: dona.v1.Comparison.all:type_name -> dona.v1.ComparedTraffic
+	118, // 114: dona.v1.Comparison.routes:type_name -> dona.v1.ComparedTraffic
+	118, // 115: dona.v1.Comparison.recent:type_name -> dona.v1.ComparedTraffic
+	118, // 116: dona.v1.Comparison.unidentified:type_name -> dona.v1.ComparedTraffic
+	118, // 117: dona.v1.Comparison.rejected_routes:type_name -> dona.v1.ComparedTraffic
+	118, // 118: dona.v1.Comparison.after_stable:type_name -> dona.v1.ComparedTraffic
+	118, // 119: dona.v1.Comparison.after_canary:type_name -> dona.v1.ComparedTraffic
+	58,  // 120: dona.v1.Comparison.second_opinions:type_name -> dona.v1.RouteOpinions
+	117, // 121: dona.v1.Comparison.failed_routes:type_name -> dona.v1.FailedRoute
+	116, // 122: dona.v1.Comparison.suspected_routes:type_name -> dona.v1.SuspectedRoute
+	27,  // 123: dona.v1.Comparison.new_errors:type_name -> dona.v1.UncaughtError
+	118, // 124: dona.v1.Comparison.slowest:type_name -> dona.v1.ComparedTraffic
+	123, // 125: dona.v1.SuspectedRoute.shapes:type_name -> dona.v1.ShapeChange
+	4,   // 126: dona.v1.FailedRoute.redirect:type_name -> dona.v1.RedirectKind
+	120, // 127: dona.v1.ComparedTraffic.canary:type_name -> dona.v1.Cohort
+	120, // 128: dona.v1.ComparedTraffic.stable:type_name -> dona.v1.Cohort
+	119, // 129: dona.v1.ComparedTraffic.periods:type_name -> dona.v1.ComparedPeriod
+	120, // 130: dona.v1.ComparedPeriod.canary:type_name -> dona.v1.Cohort
+	120, // 131: dona.v1.ComparedPeriod.stable:type_name -> dona.v1.Cohort
+	121, // 132: dona.v1.Cohort.symptoms:type_name -> dona.v1.SymptomCount
+	4,   // 133: dona.v1.CallSample.redirect:type_name -> dona.v1.RedirectKind
+	3,   // 134: dona.v1.CallSample.standing:type_name -> dona.v1.ClientStanding
+	124, // 135: dona.v1.CallSample.shapes:type_name -> dona.v1.ShapeObservation
+	123, // 136: dona.v1.ShapeObservation.change:type_name -> dona.v1.ShapeChange
+	23,  // 137: dona.v1.ShapeObservation.result:type_name -> dona.v1.ShapeObservation.Result
+	17,  // 138: dona.v1.ReleaseSummary.Action.kind:type_name -> dona.v1.ReleaseSummary.Action.Kind
+	25,  // 139: dona.v1.ControlPlane.RegisterEndpoint:input_type -> dona.v1.EndpointHeartbeat
+	31,  // 140: dona.v1.ControlPlane.WatchConfig:input_type -> dona.v1.WatchConfigRequest
+	51,  // 141: dona.v1.ControlPlane.ReportStats:input_type -> dona.v1.StatsBatch
+	101, // 142: dona.v1.ControlPlane.WatchIngress:input_type -> dona.v1.WatchIngressRequest
+	28,  // 143: dona.v1.ControlPlane.GetDrainStatus:input_type -> dona.v1.GetDrainStatusRequest
+	49,  // 144: dona.v1.ControlPlane.SetFlag:input_type -> dona.v1.SetFlagRequest
+	68,  // 145: dona.v1.ControlPlane.StartRollout:input_type -> dona.v1.StartRolloutRequest
+	72,  // 146: dona.v1.ControlPlane.ControlRollout:input_type -> dona.v1.ControlRolloutRequest
+	40,  // 147: dona.v1.ControlPlane.SetWeights:input_type -> dona.v1.SetWeightsRequest
+	80,  // 148: dona.v1.ControlPlane.RegisterArtifact:input_type -> dona.v1.RegisterArtifactRequest
+	82,  // 149: dona.v1.ControlPlane.CreateRelease:input_type -> dona.v1.CreateReleaseRequest
+	84,  // 150: dona.v1.ControlPlane.StartDeployment:input_type -> dona.v1.StartDeploymentRequest
+	86,  // 151: dona.v1.ControlPlane.SetIngress:input_type -> dona.v1.SetIngressRequest
+	87,  // 152: dona.v1.ControlPlane.SetSharedService:input_type -> dona.v1.SetSharedServiceRequest
+	88,  // 153: dona.v1.ControlPlane.SetServicePolicy:input_type -> dona.v1.SetServicePolicyRequest
+	89,  // 154: dona.v1.ControlPlane.GetStatus:input_type -> dona.v1.GetStatusRequest
+	89,  // 155: dona.v1.ControlPlane.WatchStatus:input_type -> dona.v1.GetStatusRequest
+	111, // 156: dona.v1.ControlPlane.ListServices:input_type -> dona.v1.ListServicesRequest
+	104, // 157: dona.v1.ControlPlane.ListArtifacts:input_type -> dona.v1.ListArtifactsRequest
+	106, // 158: dona.v1.ControlPlane.ListReleases:input_type -> dona.v1.ListReleasesRequest
+	108, // 159: dona.v1.ControlPlane.DeleteService:input_type -> dona.v1.DeleteServiceRequest
+	109, // 160: dona.v1.ControlPlane.DeleteRelease:input_type -> dona.v1.DeleteReleaseRequest
+	110, // 161: dona.v1.ControlPlane.DeleteArtifact:input_type -> dona.v1.DeleteArtifactRequest
+	113, // 162: dona.v1.ControlPlane.GetAttestation:input_type -> dona.v1.AttestationRequest
+	30,  // 163: dona.v1.ControlPlane.RegisterEndpoint:output_type -> dona.v1.RegisterAck
+	32,  // 164: dona.v1.ControlPlane.WatchConfig:output_type -> dona.v1.ConfigSnapshot
+	67,  // 165: dona.v1.ControlPlane.ReportStats:output_type -> dona.v1.ReportAck
+	102, // 166: dona.v1.ControlPlane.WatchIngress:output_type -> dona.v1.IngressRules
+	29,  // 167: dona.v1.ControlPlane.GetDrainStatus:output_type -> dona.v1.DrainStatus
+	24,  // 168: dona.v1.ControlPlane.SetFlag:output_type -> dona.v1.Empty
+	24,  // 169: dona.v1.ControlPlane.StartRollout:output_type -> dona.v1.Empty
+	74,  // 170: dona.v1.ControlPlane.ControlRollout:output_type -> dona.v1.RolloutStatus
+	24,  // 171: dona.v1.ControlPlane.SetWeights:output_type -> dona.v1.Empty
+	81,  // 172: dona.v1.ControlPlane.RegisterArtifact:output_type -> dona.v1.Artifact
+	83,  // 173: dona.v1.ControlPlane.CreateRelease:output_type -> dona.v1.Release
+	85,  // 174: dona.v1.ControlPlane.StartDeployment:output_type -> dona.v1.Deployment
+	24,  // 175: dona.v1.ControlPlane.SetIngress:output_type -> dona.v1.Empty
+	24,  // 176: dona.v1.ControlPlane.SetSharedService:output_type -> dona.v1.Empty
+	24,  // 177: dona.v1.ControlPlane.SetServicePolicy:output_type -> dona.v1.Empty
+	90,  // 178: dona.v1.ControlPlane.GetStatus:output_type -> dona.v1.StatusReply
+	90,  // 179: dona.v1.ControlPlane.WatchStatus:output_type -> dona.v1.StatusReply
+	112, // 180: dona.v1.ControlPlane.ListServices:output_type -> dona.v1.ListServicesReply
+	105, // 181: dona.v1.ControlPlane.ListArtifacts:output_type -> dona.v1.ListArtifactsReply
+	107, // 182: dona.v1.ControlPlane.ListReleases:output_type -> dona.v1.ListReleasesReply
+	24,  // 183: dona.v1.ControlPlane.DeleteService:output_type -> dona.v1.Empty
+	24,  // 184: dona.v1.ControlPlane.DeleteRelease:output_type -> dona.v1.Empty
+	24,  // 185: dona.v1.ControlPlane.DeleteArtifact:output_type -> dona.v1.Empty
+	114, // 186: dona.v1.ControlPlane.GetAttestation:output_type -> dona.v1.AttestationReply
+	163, // [163:187] is the sub-list for method output_type
+	139, // [139:163] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_dona_v1_control_proto_init() }

@@ -42,6 +42,7 @@ type ComparisonState struct {
 	ServedRoutes      []uint32               `protobuf:"fixed32,15,rep,packed,name=served_routes,json=servedRoutes,proto3" json:"served_routes,omitempty"`    // hashes of the routes whose second opinions include a normal response
 	Addresses         []*AddressRecord       `protobuf:"bytes,18,rep,name=addresses,proto3" json:"addresses,omitempty"`                                       // of the latest clients that were blocked
 	ServedClients     []uint32               `protobuf:"fixed32,19,rep,packed,name=served_clients,json=servedClients,proto3" json:"served_clients,omitempty"` // the first clients that got a normal response
+	Slowest           *TrafficState          `protobuf:"bytes,20,opt,name=slowest,proto3" json:"slowest,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -191,6 +192,13 @@ func (x *ComparisonState) GetAddresses() []*AddressRecord {
 func (x *ComparisonState) GetServedClients() []uint32 {
 	if x != nil {
 		return x.ServedClients
+	}
+	return nil
+}
+
+func (x *ComparisonState) GetSlowest() *TrafficState {
+	if x != nil {
+		return x.Slowest
 	}
 	return nil
 }
@@ -1057,7 +1065,7 @@ var File_state_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_state_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\xda\x06\n" +
+	"\x19state/v1/comparison.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\"\x8c\a\n" +
 	"\x0fComparisonState\x12(\n" +
 	"\x03all\x18\x01 \x01(\v2\x16.state.v1.TrafficStateR\x03all\x12.\n" +
 	"\x06routes\x18\x02 \x03(\v2\x16.state.v1.TrafficStateR\x06routes\x12.\n" +
@@ -1076,7 +1084,8 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x0fsecond_opinions\x18\x0e \x03(\v2\x16.dona.v1.RouteOpinionsR\x0esecondOpinions\x12#\n" +
 	"\rserved_routes\x18\x0f \x03(\aR\fservedRoutes\x125\n" +
 	"\taddresses\x18\x12 \x03(\v2\x17.state.v1.AddressRecordR\taddresses\x12%\n" +
-	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClientsJ\x04\b\x10\x10\x11J\x04\b\x11\x10\x12\"a\n" +
+	"\x0eserved_clients\x18\x13 \x03(\aR\rservedClients\x120\n" +
+	"\aslowest\x18\x14 \x01(\v2\x16.state.v1.TrafficStateR\aslowestJ\x04\b\x10\x10\x11J\x04\b\x11\x10\x12\"a\n" +
 	"\rRouteRedirect\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\aR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\aR\x02to\x12\x14\n" +
@@ -1194,19 +1203,20 @@ var file_state_v1_comparison_proto_depIdxs = []int32{
 	5,  // 8: state.v1.ComparisonState.assignments:type_name -> state.v1.VisitorAssignment
 	14, // 9: state.v1.ComparisonState.second_opinions:type_name -> dona.v1.RouteOpinions
 	2,  // 10: state.v1.ComparisonState.addresses:type_name -> state.v1.AddressRecord
-	4,  // 11: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
-	15, // 12: state.v1.RememberedPage.page:type_name -> dona.v1.Page
-	16, // 13: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
-	9,  // 14: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
-	7,  // 15: state.v1.TrafficState.seconds:type_name -> state.v1.SymptomSecond
-	8,  // 16: state.v1.TrafficState.normal:type_name -> state.v1.NormalResponses
-	8,  // 17: state.v1.SymptomSecond.normal:type_name -> state.v1.NormalResponses
-	11, // 18: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	6,  // 11: state.v1.ComparisonState.slowest:type_name -> state.v1.TrafficState
+	4,  // 12: state.v1.RememberedPages.pages:type_name -> state.v1.RememberedPage
+	15, // 13: state.v1.RememberedPage.page:type_name -> dona.v1.Page
+	16, // 14: state.v1.TrafficState.counts:type_name -> dona.v1.ComparedTraffic
+	9,  // 15: state.v1.TrafficState.addresses:type_name -> state.v1.AddressSymptom
+	7,  // 16: state.v1.TrafficState.seconds:type_name -> state.v1.SymptomSecond
+	8,  // 17: state.v1.TrafficState.normal:type_name -> state.v1.NormalResponses
+	8,  // 18: state.v1.SymptomSecond.normal:type_name -> state.v1.NormalResponses
+	11, // 19: state.v1.AcceptedDifferences.variants:type_name -> state.v1.VariantDifferences
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_comparison_proto_init() }
