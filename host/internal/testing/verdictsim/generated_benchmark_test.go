@@ -15,6 +15,13 @@ var (
 	withoutInspect = flag.Bool("no-inspect", false, "turn inspect off in the settings of a new site")
 )
 
+func skipsRelease(healthy bool) bool {
+	if healthy {
+		return *onlyFaulty
+	}
+	return *onlyHealthy
+}
+
 // A releaseGroup is a row of the results. A release can be in several.
 type releaseGroup struct {
 	name     string
@@ -128,11 +135,7 @@ func TestGeneratedReleases(t *testing.T) {
 	results := map[uint64]releaseResult{}
 	for seed := *firstSeed; seed < *firstSeed+*releaseCount; seed++ {
 		p := generateRelease(seed)
-		skipped := *onlyHealthy
-		if p.healthy() {
-			skipped = *onlyFaulty
-		}
-		if skipped {
+		if skipsRelease(p.healthy()) {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -58,6 +58,7 @@ type scenario struct {
 	begin    func(*simulation)                 // optional; starts the rollout in another way
 	settings func(*donav1.StartRolloutRequest) // optional
 	reports  func(*donav1.CallOutcome)         // optional
+	ingress  func(*dona.IngressConfig)         // optional
 	plugins  func(analyzer) rollout.Analyzer   // optional; replaces some of the built-in plugins
 }
 
@@ -127,7 +128,11 @@ func (s *simulation) startProxies() {
 		client, err := dona.Dial(t.Context(), "host:1", dona.WithDialer(s.dial), dona.WithoutCache(), dona.WithCaller("proxy", region), dona.WithLogger(slog.New(slog.DiscardHandler)))
 		must(t, err)
 		t.Cleanup(func() { _ = client.Close() })
-		proxy, err := client.Ingress(dona.IngressConfig{Service: web, Sticky: !s.notSticky, Transport: s})
+		config := dona.IngressConfig{Service: web, Sticky: !s.notSticky, Transport: s}
+		if s.ingress != nil {
+			s.ingress(&config)
+		}
+		proxy, err := client.Ingress(config)
 		must(t, cmp.Or(err, client.Service(web).Ready(t.Context())))
 		s.proxies = append(s.proxies, proxy)
 	}
