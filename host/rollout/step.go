@@ -268,7 +268,7 @@ func (d *Decision) obtainBaseline(in *verdict.Input) bool {
 	d.move(Stepped, to, "baseline", "repeating the step at 50% to compare with stable: "+d.Checks[i].Detail)
 	d.newStep(n.Step, in.Now)
 	n.controlSplit = true
-	n.fullShareFailures = in.CountFullShareFailure(i)
+	n.fullShareFailures = in.CountFullShareFailure()
 	return true
 }
 

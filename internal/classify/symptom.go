@@ -76,8 +76,12 @@ func ExplicitStatus(status int, success, failure []uint32) Symptom {
 	return Status(status)
 }
 
-// Abandoned is the code of a sample whose client gave up after a long wait.
+// Abandoned is the code of a sample whose client gave up before any response.
 const Abandoned = "abandoned"
+
+// MinHang is the shortest wait for which a single abandoned request can count as a failure. Clients
+// cancel sooner for reasons of their own, which only the rates of both versions tell apart.
+const MinHang = time.Second
 
 // Code classifies a reported HTTP status, or a gRPC code that does not count as a failure.
 func Code(code string) Symptom {
@@ -146,6 +150,8 @@ func Predicate(s Symptom, code string) string {
 		return "redirected to itself"
 	case s == Redirect:
 		return "redirected"
+	case s == Failure && code == Abandoned:
+		return "failed (the caller gave up waiting)"
 	case s == Failure && code == "":
 		return "failed"
 	case s == Failure:

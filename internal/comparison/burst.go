@@ -130,9 +130,7 @@ func concernBeyondBurst(affected *donav1.SymptomCount, periods []*donav1.Compare
 		return Proven
 	}
 	rest := withoutBurst(periods, s)
-	canary, stable := average(rest, func(c *donav1.Cohort) float64 {
-		return float64(find(c, s).GetRequests()) / float64(max(c.GetRequests(), 1))
-	})
+	canary, stable := requestRates(rest, s)
 	differs, evidence := matters(canary, stable, margin), requestEvidence(rest, s)
 	switch {
 	case differs && evidence >= math.Log(likelyFraction*serviceEvidence):

@@ -32,7 +32,8 @@ func worstRoute(c *donav1.Comparison, s classify.Symptom) (worst *donav1.Compare
 // requests outside the route have the symptom too.
 func (f finding) locate(c *donav1.Comparison) *donav1.ComparedTraffic {
 	all, s, located := c.GetAll(), f.symptom, f.traffic
-	if located == c.GetUnidentified() || f.kind == afterMoves {
+	ofService := f.kind == afterMoves || f.kind == slowTail || f.kind == doubledMedian
+	if located == c.GetUnidentified() || ofService {
 		return located
 	}
 	route := worstRoute(c, s)
@@ -117,6 +118,9 @@ func (n counts) showDifference() bool {
 // have the symptom now and then, and no totals do if the rate changed along with the canary's
 // share. The rates that were tested always do.
 func (f finding) describe(c *donav1.Comparison, canaryName, stableName string) (string, *donav1.ComparedTraffic) {
+	if f.kind == slowTail || f.kind == doubledMedian {
+		return f.describeLatency(canaryName, stableName) + f.example(c, f.traffic), f.traffic
+	}
 	for _, t := range []*donav1.ComparedTraffic{f.subject(), f.traffic} {
 		for _, n := range []counts{visitorCounts(t, f.symptom), requestCounts(t, f.symptom)} {
 			if !n.showDifference() {

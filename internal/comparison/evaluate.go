@@ -23,6 +23,7 @@ type Assessment struct {
 	Recurring  bool    `json:"recurring,omitempty"`  // the same clients keep having it
 	Ordinary   bool    `json:"ordinary,omitempty"`   // a user's own mistakes would explain it
 	NoControl  bool    `json:"no_control,omitempty"` // the concern arose while stable had no traffic
+	Slower     bool    `json:"slower,omitempty"`     // the concern is a median that has doubled
 	Coverage   string  `json:"coverage,omitempty"`   // how much was measured
 
 	// These describe Comparison.suspected_routes. One user's refusals only set the first.
@@ -135,7 +136,8 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Concern = f.concern
 		a.Difference = difference(f.symptom, f.subject().GetRoute())
 		// Lost sessions need new draws even if another test has more evidence of their symptom.
-		a.Recurring = f.recurs() || lostSessions(c).concern >= Possible
+		a.Recurring = f.recurs() || f.kind == doubledMedian || lostSessions(c).concern >= Possible
+		a.Slower = f.kind == doubledMedian
 		a.Ordinary = mayBlock(f.symptom) && find(c.GetAll().GetCanary(), f.symptom).GetVisitors() == 1
 	}
 	for _, route := range c.GetSuspectedRoutes() {

@@ -13,7 +13,7 @@ import (
 // observed split is if the canary multiplies a client's odds of being affected.
 
 // oddsRatios are the alternatives over which the likelihood is averaged.
-var oddsRatios = [...]float64{3, 10, 50, 1000}
+var oddsRatios = [...]float64{1.5, 3, 10, 50, 1000}
 
 // maxAffected limits the work for one table. Larger ones are scaled down.
 const maxAffected = 2000
@@ -99,6 +99,13 @@ func average(periods []*donav1.ComparedPeriod, of func(*donav1.Cohort) float64) 
 
 func meanRates(periods []*donav1.ComparedPeriod, s classify.Symptom) (canary, stable float64) {
 	return average(periods, func(c *donav1.Cohort) float64 { return meanRate(c, s) })
+}
+
+// requestRates gives every request the same weight.
+func requestRates(periods []*donav1.ComparedPeriod, s classify.Symptom) (canary, stable float64) {
+	return average(periods, func(c *donav1.Cohort) float64 {
+		return float64(find(c, s).GetRequests()) / float64(max(c.GetRequests(), 1))
+	})
 }
 
 // rates returns the rate of a symptom on the canary, and the rate to compare it with. That

@@ -22,6 +22,9 @@ const (
 	Proven
 )
 
+// FailureLimit is the excess of failures that matters however many stable has.
+const FailureLimit = 0.05
+
 // The evidence that proves a difference. It grows with the number of tests of each kind: there
 // are many routes, and the recent traffic is tested again every minute.
 const (
@@ -41,13 +44,15 @@ const (
 	// largeExcess above it.
 	minRatio    = 1.5
 	largeExcess = 0.2
+	// uncontrolledMargin applies to failures and to the slow tail while stable has no traffic.
+	uncontrolledMargin = 0.01
 	// A proof requires this many affected clients and requests.
 	minAffected         = 3
 	minAffectedRequests = 5
 	minResponses        = 15 // for rarelyNormal; fewer than a promotion requires
 
-	// Callers that report no clients may have a few heavy ones, so their calls get wide
-	// margins: this one for failures, and nearly all requests for other symptoms.
+	// Callers that report no clients may have a few heavy ones. So a symptom other than a failure
+	// must affect nearly all of their requests.
 	unidentifiedMargin = 0.05
 	nearlyAll          = 0.9
 	// Below this share, a single client can make nearly all of the canary's requests.
@@ -73,6 +78,8 @@ type findingKind int
 const (
 	higherRate findingKind = iota
 	higherMedian
+	doubledMedian
+	slowTail // the traffic is Comparison.slowest
 	fewNormalResponses
 	afterMoves // the traffic's Canary is the visitors who changed variant, and Stable the others
 )
@@ -100,7 +107,7 @@ func worstFinding(c *donav1.Comparison) (worst finding) {
 			}
 		}
 	}
-	for _, f := range []finding{rarelyNormal(c), slowOverall(c)} {
+	for _, f := range []finding{rarelyNormal(c), slowOverall(c), examineTail(c), doubled(c)} {
 		if f.concern > worst.concern {
 			worst = f
 		}
@@ -156,7 +163,8 @@ func normalResponses(c *donav1.Cohort, accepted []string) (normal, of float64) {
 }
 
 func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom) finding {
-	absent := find(t.GetCanary(), s) == nil || s == classify.Slow && !muchSlower(t)
+	slightlySlower := s == classify.Slow && t != c.GetSlowest() && !muchSlower(t)
+	absent := find(t.GetCanary(), s) == nil || slightlySlower
 	fewClients := onlyBlocked(c, t, s) || onlyRepeats(t, s)
 	if absent || fewClients || classify.Covers(c.GetAccepted(), difference(s, t.GetRoute())) {
 		return finding{}
@@ -171,15 +179,19 @@ func examine(c *donav1.Comparison, t *donav1.ComparedTraffic, s classify.Symptom
 		margin, required = margins[s].service, serviceEvidence
 	case c.GetRecent():
 		required = recentEvidence
+	case c.GetSlowest():
+		margin, required = suspectedTail, serviceEvidence
 	case c.GetUnidentified():
-		margin = unidentifiedMargin
+		margin = margins[s].service
 		if s != classify.Failure {
+			margin = unidentifiedMargin
 			periods = slices.DeleteFunc(periods, func(p *donav1.ComparedPeriod) bool { return p.GetBasisPoints() < minUnidentifiedShare })
 		}
 	}
 	canary, baseline := rates(periods, s)
 	perhapsOneClient := t == c.GetUnidentified() && s != classify.Failure && canary < nearlyAll
-	if !matters(canary, baseline, margin) || perhapsOneClient {
+	overLimit := s == classify.Failure && canary-baseline >= max(margin, FailureLimit)
+	if !matters(canary, baseline, margin) && !overLimit || perhapsOneClient {
 		return finding{}
 	}
 	f := finding{traffic: t, symptom: s, evidence: clientEvidence(periods, s) - math.Log(required)}
@@ -267,7 +279,7 @@ func withoutControl(c *donav1.Comparison) finding {
 			}
 		}
 	}
-	return finding{}
+	return tailWithoutControl(c)
 }
 
 func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic, s classify.Symptom) bool {
@@ -275,13 +287,23 @@ func worseThanEarlier(p *donav1.ComparedPeriod, earlier *donav1.ComparedTraffic,
 	if s == classify.Failure {
 		margin = margins[s].part
 	}
-	if find(p.GetCanary(), s).GetRequests() < minAffected || !matters(meanRate(p.GetCanary(), s), meanRate(earlier.GetStable(), s), margin) {
-		return false
-	}
+	differs := find(p.GetCanary(), s).GetRequests() >= minAffected && matters(meanRate(p.GetCanary(), s), meanRate(earlier.GetStable(), s), margin)
 	if len(controlled(earlier)) == 0 {
-		return true
+		return differs
 	}
 	periods := []*donav1.ComparedPeriod{{Canary: p.GetCanary(), Stable: earlier.GetStable()}}
 	causedByLoad := s == classify.Failure || s == classify.Slow && !p.GetCold()
-	return causedByLoad && requestEvidence(periods, s) >= math.Log(serviceEvidence)
+	if differs && causedByLoad && requestEvidence(periods, s) >= math.Log(serviceEvidence) {
+		return true
+	}
+	return s == classify.Failure && slightlyWorse(periods, s)
+}
+
+// slightlyWorse reports whether a symptom is at least uncontrolledMargin more common on the canary, for
+// several clients and beyond one stall.
+func slightlyWorse(periods []*donav1.ComparedPeriod, s classify.Symptom) bool {
+	rest := withoutBurst(periods, s)
+	canary, stable := requestRates(rest, s)
+	several := atLevel(find(periods[0].GetCanary(), s).GetClients(), 0) >= minAffected
+	return several && matters(canary, stable, uncontrolledMargin) && requestEvidence(rest, s) >= math.Log(serviceEvidence)
 }

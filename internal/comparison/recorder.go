@@ -16,6 +16,7 @@ import (
 // These limits bound the state, however many clients and paths there are.
 const (
 	serviceRows = 2048
+	slowestRows = 512
 	recentRows  = 256
 	routeRows   = 96
 	maxPeriods  = 64
@@ -74,6 +75,7 @@ func newTraffic() *statev1.TrafficState {
 func (r Recorder) BeginStep(start time.Time) {
 	if r.RecentSinceUnixMs < start.UnixMilli() {
 		r.restartRecent(start)
+		forgetFullShare(r.Slowest)
 	}
 }
 
@@ -91,6 +93,7 @@ func (r Recorder) Add(calls []Call, now time.Time) {
 			r.FirstCanaryUnixMs = now.UnixMilli()
 		}
 		if call.Unidentified {
+			r.addToSlowest(call, nil, r.Unidentified)
 			call = markSlow(call, nil, r.Unidentified)
 			if r.add(r.Unidentified, 0, call); call.Share == FullShare {
 				r.add(r.Recent, 0, call) // for withoutControl
@@ -108,6 +111,9 @@ func (r Recorder) addSampled(call Call) {
 	if probesHiddenFile || r.excludes(call) {
 		return
 	}
+	if call.Code == classify.Abandoned && !r.waitedUnusually(call) {
+		return
+	}
 	call.Repeated = call.Repeated && r.isOneOfMany(call)
 	r.trackAssignment(r.withoutAccepted(call))
 	onlyPageAccepted := r.acceptsPage(call) && !r.accepts(call, call.Route)
@@ -115,6 +121,7 @@ func (r Recorder) addSampled(call Call) {
 		call = call.asNormal()
 	}
 	route := r.route(call)
+	r.addToSlowest(call, route, r.All)
 	call = markSlow(call, route, r.All)
 	if route != nil {
 		r.notePopularity(route, call)
@@ -158,6 +165,9 @@ func (r Recorder) advance(now time.Time) {
 	warmed := !r.Warm && served >= coldRequests && now.Sub(time.UnixMilli(r.FirstCanaryUnixMs)).Abs() >= coldTime
 	if warmed {
 		r.Warm, r.All.CanaryLatency, r.Unidentified.CanaryLatency = true, nil, nil
+		if r.Slowest != nil {
+			r.Slowest.CanaryLatency = nil
+		}
 		for _, route := range r.Routes {
 			route.CanaryLatency = nil
 		}
@@ -195,7 +205,10 @@ func (r Recorder) add(t *statev1.TrafficState, maxRows int, call Call) {
 		counts.Periods = append(counts.Periods, &donav1.ComparedPeriod{BasisPoints: call.Share, Cold: !r.Warm, Canary: &donav1.Cohort{}, Stable: &donav1.Cohort{}})
 	}
 	asClient := call
-	if r.repeatsForAddress(t, call) {
+	switch ownControl, repeats := isOwnControl(t, call), r.repeatsForAddress(t, call); {
+	case ownControl:
+		call.Repeated = false
+	case repeats:
 		asClient.Symptom, call.Repeated = classify.None, true
 	}
 	if call.Client != 0 {
@@ -247,6 +260,9 @@ func (r Recorder) Summary(now time.Time) *donav1.Comparison {
 	if requestsOf(r.Unidentified.Counts) > 0 {
 		c.Unidentified = summarize(r.Unidentified, now)
 	}
+	if r.Slowest != nil {
+		c.Slowest = summarize(r.Slowest, now)
+	}
 	c.Recent = summarize(r.Recent, now)
 	if r.recentAge(now) < minRecentTime { // or it could consist of one burst
 		c.Recent.Periods = slices.DeleteFunc(c.Recent.Periods, func(p *donav1.ComparedPeriod) bool { return p.BasisPoints != FullShare })
@@ -283,4 +299,5 @@ func summarize(t *statev1.TrafficState, now time.Time) *donav1.ComparedTraffic {
 
 func setLatency(c *donav1.Cohort, h histogram) {
 	c.P50Us, c.P90Us = uint64(h.quantile(0.5).Microseconds()), uint64(h.quantile(0.9).Microseconds())
+	c.P99Us = uint64(h.quantile(0.99).Microseconds())
 }

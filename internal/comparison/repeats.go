@@ -10,7 +10,8 @@ import (
 )
 
 // The rate tests count a client again in each draw, and in each request if it keeps no cookies. So one
-// or two clients that keep failing can look like a crowd. Their failures are left to package judge.
+// or two clients that keep failing can look like a crowd. Their symptoms are left to package judge,
+// unless [isOwnControl].
 
 // maxAffectedAddresses limits TrafficState.addresses.
 const maxAffectedAddresses = 16
@@ -46,6 +47,34 @@ func (r Recorder) repeatsForAddress(t *statev1.TrafficState, call Call) bool {
 	slices.SortStableFunc(t.Addresses, func(a, b *statev1.AddressSymptom) int { return cmp.Compare(b.Count, a.Count) })
 	worst := slices.IndexFunc(t.Addresses, func(a *statev1.AddressSymptom) bool { return a.Symptom == symptom })
 	return t.Addresses[worst] == own
+}
+
+// isOwnControl counts a request of an address that has had a failure. It reports whether stable has
+// worked for that address while the canary failed. Each request without a unit is assigned by itself, so
+// the address's failures are then independent evidence. The result depends only on earlier requests
+// and applies to both variants, so it favors neither.
+func isOwnControl(t *statev1.TrafficState, call Call) bool {
+	at := slices.IndexFunc(t.Addresses, func(a *statev1.AddressSymptom) bool {
+		return a.Source == call.Sample.GetSource() && a.Symptom == uint32(classify.Failure)
+	})
+	if at < 0 || call.Pinned {
+		return false
+	}
+	a := t.Addresses[at]
+	triedBoth := a.CanaryErrors > 0 && a.StableRequests >= minAffected
+	worksOnStable := 2*uint64(a.StableErrors)*uint64(a.CanaryRequests) <= uint64(a.CanaryErrors)*uint64(a.StableRequests)
+	switch {
+	case call.Canary && call.Symptom == classify.Failure:
+		a.CanaryErrors++
+	case !call.Canary && call.Symptom <= classify.Denied:
+		a.StableErrors++
+	}
+	if call.Canary {
+		a.CanaryRequests++
+	} else {
+		a.StableRequests++
+	}
+	return triedBoth && worksOnStable && call.Symptom == classify.Failure
 }
 
 // onlyRepeats reports whether the repeated failures of such clients explain a symptom.

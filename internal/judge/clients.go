@@ -24,6 +24,9 @@ func historyOf(l *log, s classify.Symptom, promoted bool) history {
 			h.entries[i].flags |= inconclusive
 		}
 	}
+	if !promoted && s == classify.Failure {
+		h.markSoleWitnesses()
+	}
 	h.mergeNewcomers()
 	return h
 }

@@ -50,6 +50,30 @@ func streaks(entries []entry, failed func(entry) bool) map[use]streak {
 	return all
 }
 
+// markSoleWitnesses lets a client prove a fault by itself, as the site's only user can, if more than
+// maxRetries of its requests have each failed after one for the same page. A customer's data may break
+// the new version for that customer alone. Anybody can pose as many strangers, so those do not count.
+func (h history) markSoleWitnesses() {
+	inRow := map[use]int{}
+	for _, e := range h.entries {
+		switch {
+		case e.failedWith(h.symptom):
+			inRow[e.use()]++
+		case e.onNew() && e.worked(h.symptom):
+			delete(inRow, e.use())
+		}
+	}
+	repeated := map[uint32]int{}
+	for u, failures := range inRow {
+		repeated[u.client] += failures - 1
+	}
+	for i, e := range h.entries {
+		if e.failedWith(h.symptom) && repeated[e.person] > maxRetries && !e.is(newcomer) {
+			h.entries[i].flags |= returning | onlyUser
+		}
+	}
+}
+
 // unresolved returns the streaks that keep a log open, however many others succeed.
 func (l *log) unresolved() map[use]streak { return streaks(l.entries(), entry.failed) }
 

@@ -53,7 +53,7 @@ func (o Outcome) submitsForm() bool {
 // meaningless reports whether the outcome says nothing about the version that served it.
 func (o Outcome) meaningless(usual row) bool {
 	if o.Code == classify.Abandoned { // clients also give up on long polls
-		return usual.median() == 0 || o.Latency < hangFactor*usual.median()
+		return usual.median() == 0 || o.Latency < max(hangFactor*usual.median(), classify.MinHang)
 	}
 	rateLimited := o.Code == "429" && o.Symptom != classify.Failure
 	unknownTarget := o.Symptom == classify.Redirect && o.Sample.GetRedirect() == 0 // reporting it is optional

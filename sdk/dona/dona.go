@@ -29,6 +29,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/dodona-project/dodona/internal/classify"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
 	"github.com/dodona-project/dodona/sdk/dona/internal/flight"
@@ -149,9 +150,14 @@ func (p *Pick) done(o Outcome, route string, sample report.Sample) {
 }
 
 // Abandon ends a call that the caller cancelled after waiting for the endpoint. It is
-// neither a success nor a failure; rollouts compare its rate between variants. Report
-// an expired deadline with Done, as a failure.
+// neither a success nor a failure, but a rollout counts it as a failure if the wait was
+// unusually long. Report an expired deadline with Done, as a failure.
 func (p *Pick) Abandon(waited time.Duration) {
+	p.reportUncounted(flight.Result{Class: flight.Abandoned, Latency: waited}, false, p.sample(""))
+	p.abandon(waited)
+}
+
+func (p *Pick) abandon(waited time.Duration) {
 	if p.load != nil {
 		if p.program.LastResort(p.index) {
 			p.load.AddFailure() // otherwise a frozen last resort is never passed over
@@ -161,13 +167,28 @@ func (p *Pick) Abandon(waited time.Duration) {
 	}
 }
 
+// reportUncounted sends the sample of a call that has no outcome in the statistics, unless the
+// pick has ended.
+func (p *Pick) reportUncounted(r flight.Result, success bool, sample report.Sample) {
+	if p.load == nil || !sample.Selected || r.Class == flight.Unreported {
+		return
+	}
+	if r.Class == flight.Abandoned {
+		r.Code = classify.Abandoned
+	}
+	if s := p.service; s.ingress.Load().watch != nil { // otherwise the hosts evaluate no samples
+		sample.Uncounted = true
+		s.client.reporter.Sampled(p.program, p.index, report.Outcome{Success: success, Latency: r.Latency, Code: r.Code}, sample)
+	}
+}
+
 // report ends the pick of a tracked call.
 func (p *Pick) report(r flight.Result, sample report.Sample) {
 	switch r.Class {
 	case flight.Unreported:
 		p.Cancel()
 	case flight.Abandoned:
-		p.Abandon(r.Latency)
+		p.abandon(r.Latency)
 	default:
 		p.done(Outcome{Success: r.Class == flight.Succeeded, Latency: r.Latency, Code: r.Code}, r.Route, sample)
 	}
@@ -177,7 +198,11 @@ func init() {
 	flight.SetOf = func(service any) *flight.Set { return &service.(*Service).calls }
 	flight.Report = func(pick any, r flight.Result) {
 		p := pick.(*Pick)
-		p.report(r, p.sample(r.Route))
+		sample := p.sample(r.Route)
+		if r.Class == flight.Abandoned {
+			p.reportUncounted(r, false, sample)
+		}
+		p.report(r, sample)
 	}
 	flight.LastResorts = func(service any) []flight.LastResort { return service.(*Service).lastResorts() }
 }

@@ -270,7 +270,7 @@ func (a *attempt) end(how flight.Ending, status flight.Status) flight.Result {
 			break
 		}
 		a.noteForTests(result, sample)
-		if a.hung(result) {
+		if result.Class == flight.Abandoned {
 			a.reportUncounted(result, sample)
 		}
 		a.report(result, sample)

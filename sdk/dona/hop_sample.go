@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"time"
 
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/proxyhooks"
@@ -56,23 +55,13 @@ func (h *hop) handler(req *http.Request) (hash uint32, operation string) {
 
 // reportUncounted reports an attempt that is evidence about its route, but not part of the statistics.
 func (a *attempt) reportUncounted(result flight.Result, sample report.Sample) {
-	s := a.hop.service
-	ended := result.Class == flight.Succeeded || result.Class == flight.Failed
-	if a.hung(result) {
-		ended, result.Code = true, classify.Abandoned
-	}
-	if ended && sample.Selected && s.ingress.Load().watch != nil { // otherwise the hosts evaluate no samples
-		sample.Uncounted = true
-		outcome := report.Outcome{Success: a.succeeded(result), Latency: result.Latency, Code: result.Code}
-		s.client.reporter.Sampled(a.pick.program, a.pick.index, outcome, sample)
+	if result.Class != flight.Abandoned || a.resp == nil {
+		a.pick.reportUncounted(result, a.succeeded(result), sample)
 	}
 }
 
-// hangTime is how long a client must have waited for a response, for giving up to count as a failure.
-const hangTime = 5 * time.Second
-
 func (a *attempt) hung(result flight.Result) bool {
-	return result.Class == flight.Abandoned && result.Latency >= hangTime && a.resp == nil
+	return result.Class == flight.Abandoned && result.Latency >= classify.MinHang && a.resp == nil
 }
 
 func (a *attempt) succeeded(result flight.Result) bool {

@@ -847,7 +847,7 @@ const (
 	Alert_KIND_REHEARSAL_EMPTY     Alert_Kind = 8 // it compared no page
 	Alert_KIND_LOGIN_NOT_REHEARSED Alert_Kind = 9
 	Alert_KIND_ACCEPT_LIST         Alert_Kind = 10 // it has obsolete entries
-	Alert_KIND_NOT_STICKY          Alert_Kind = 11 // browsers load pages through a proxy without --sticky
+	Alert_KIND_NOT_STICKY          Alert_Kind = 11 // browsers load pages through a proxy that sets no sticky cookie
 	Alert_KIND_DEFERRED            Alert_Kind = 12 // a rollback or an abort waits until stable can serve
 	Alert_KIND_DEADLINE_EXCEEDED   Alert_Kind = 13 // the progress deadline
 	Alert_KIND_SUCCESSOR_FAILING   Alert_Kind = 14 // a promoted variant fails requests, on no particular route
@@ -9970,8 +9970,8 @@ type Comparison struct {
 	SuspectedRoutes  []*SuspectedRoute `protobuf:"bytes,15,rep,name=suspected_routes,json=suspectedRoutes,proto3" json:"suspected_routes,omitempty"`     // the strongest evidence first
 	NewErrors        []*UncaughtError  `protobuf:"bytes,16,rep,name=new_errors,json=newErrors,proto3" json:"new_errors,omitempty"`                       // with inspect: those that only the canary has printed and that are not accepted, the most frequent first
 	ErrorsCompared   bool              `protobuf:"varint,17,opt,name=errors_compared,json=errorsCompared,proto3" json:"errors_compared,omitempty"`       // the output of both variants is read; otherwise new_errors is empty
-	// The calls of all and unidentified after the cold start. The only symptom is slow, which here
-	// means far slower than stable's 99th percentile.
+	// The timed responses of all and unidentified. The only symptom is slow, which here means far slower
+	// than stable's 99th percentile. A period at 100% has only the current attempt.
 	Slowest       *ComparedTraffic `protobuf:"bytes,18,opt,name=slowest,proto3" json:"slowest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10833,8 +10833,8 @@ type CallSample struct {
 	Standing        ClientStanding `protobuf:"varint,24,opt,name=standing,proto3,enum=dona.v1.ClientStanding" json:"standing,omitempty"`
 	Credentials     bool           `protobuf:"varint,25,opt,name=credentials,proto3" json:"credentials,omitempty"` // the request has the header Authorization or X-Api-Key
 	Test            bool           `protobuf:"varint,26,opt,name=test,proto3" json:"test,omitempty"`               // the old version got the request, or a copy of it, because the client had failed on the new one
-	// With RouteWatch: the call is not part of the statistics. It is a copy, or a server action that
-	// may belong to another variant's page.
+	// With RouteWatch: the call is not part of the statistics. It is a copy, a server action that may
+	// belong to another variant's page, or an item of StatsBatch.abandoned, with the code "abandoned".
 	Uncounted     bool                `protobuf:"varint,27,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
 	SharedRoute   bool                `protobuf:"varint,28,opt,name=shared_route,json=sharedRoute,proto3" json:"shared_route,omitempty"` // with RehearsalSettings: two clients have used the route, so its name may be stored
 	Shapes        []*ShapeObservation `protobuf:"bytes,29,rep,name=shapes,proto3" json:"shapes,omitempty"`                               // with RouteWatch.inspect; at most 64

@@ -827,12 +827,18 @@ func (x *NormalResponses) GetLatestUnix() int64 {
 
 // AddressSymptom counts the responses with a symptom to one address, from both variants.
 type AddressSymptom struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Source        uint32                 `protobuf:"fixed32,1,opt,name=source,proto3" json:"source,omitempty"`
-	Symptom       uint32                 `protobuf:"varint,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
-	Count         uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Source  uint32                 `protobuf:"fixed32,1,opt,name=source,proto3" json:"source,omitempty"`
+	Symptom uint32                 `protobuf:"varint,2,opt,name=symptom,proto3" json:"symptom,omitempty"`
+	Count   uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// For the symptom failure: the address's later requests, the canary's failures, and stable's
+	// failures and refusals.
+	CanaryRequests uint32 `protobuf:"varint,4,opt,name=canary_requests,json=canaryRequests,proto3" json:"canary_requests,omitempty"`
+	CanaryErrors   uint32 `protobuf:"varint,5,opt,name=canary_errors,json=canaryErrors,proto3" json:"canary_errors,omitempty"`
+	StableRequests uint32 `protobuf:"varint,6,opt,name=stable_requests,json=stableRequests,proto3" json:"stable_requests,omitempty"`
+	StableErrors   uint32 `protobuf:"varint,7,opt,name=stable_errors,json=stableErrors,proto3" json:"stable_errors,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AddressSymptom) Reset() {
@@ -882,6 +888,34 @@ func (x *AddressSymptom) GetSymptom() uint32 {
 func (x *AddressSymptom) GetCount() uint32 {
 	if x != nil {
 		return x.Count
+	}
+	return 0
+}
+
+func (x *AddressSymptom) GetCanaryRequests() uint32 {
+	if x != nil {
+		return x.CanaryRequests
+	}
+	return 0
+}
+
+func (x *AddressSymptom) GetCanaryErrors() uint32 {
+	if x != nil {
+		return x.CanaryErrors
+	}
+	return 0
+}
+
+func (x *AddressSymptom) GetStableRequests() uint32 {
+	if x != nil {
+		return x.StableRequests
+	}
+	return 0
+}
+
+func (x *AddressSymptom) GetStableErrors() uint32 {
+	if x != nil {
+		return x.StableErrors
 	}
 	return 0
 }
@@ -1139,11 +1173,15 @@ const file_state_v1_comparison_proto_rawDesc = "" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\x04R\aseconds\x12\x1f\n" +
 	"\vlatest_unix\x18\x03 \x01(\x03R\n" +
-	"latestUnix\"X\n" +
+	"latestUnix\"\xf4\x01\n" +
 	"\x0eAddressSymptom\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\aR\x06source\x12\x18\n" +
 	"\asymptom\x18\x02 \x01(\rR\asymptom\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\rR\x05count\"O\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12'\n" +
+	"\x0fcanary_requests\x18\x04 \x01(\rR\x0ecanaryRequests\x12#\n" +
+	"\rcanary_errors\x18\x05 \x01(\rR\fcanaryErrors\x12'\n" +
+	"\x0fstable_requests\x18\x06 \x01(\rR\x0estableRequests\x12#\n" +
+	"\rstable_errors\x18\a \x01(\rR\fstableErrors\"O\n" +
 	"\x13AcceptedDifferences\x128\n" +
 	"\bvariants\x18\x01 \x03(\v2\x1c.state.v1.VariantDifferencesR\bvariants\"P\n" +
 	"\x12VariantDifferences\x12\x18\n" +

@@ -238,7 +238,7 @@ func compareRows(t *table, label string, traffic *donav1.ComparedTraffic) {
 		t.add("", "visitors", fmt.Sprint(stableVisitors), fmt.Sprint(canaryVisitors))
 	}
 	if stable.GetP50Us()+canary.GetP50Us() > 0 {
-		t.add("", "latency p50 / p90", cohortLatency(stable), cohortLatency(canary))
+		t.add("", "p50 / p90 / p99", cohortLatency(stable), cohortLatency(canary))
 	}
 	listed := map[string]bool{}
 	for _, s := range slices.Concat(canary.GetSymptoms(), stable.GetSymptoms()) {
@@ -253,7 +253,11 @@ func cohortLatency(c *donav1.Cohort) string {
 	if c.GetP50Us() == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.1f / %.1f ms", float64(c.GetP50Us())/1000, float64(c.GetP90Us())/1000)
+	p99 := "-" // earlier releases stored none
+	if c.GetP99Us() > 0 {
+		p99 = fmt.Sprintf("%.1f", float64(c.GetP99Us())/1000)
+	}
+	return fmt.Sprintf("%.1f / %.1f / %s ms", float64(c.GetP50Us())/1000, float64(c.GetP90Us())/1000, p99)
 }
 
 func symptomShare(traffic *donav1.ComparedTraffic, canary bool, symptom string, sticky bool) string {

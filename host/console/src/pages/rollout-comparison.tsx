@@ -24,7 +24,7 @@ function visitors({ row, cohort }: Side): { total: Numeric; having: (s: SymptomC
 }
 
 function Observed({ row, cohort = {}, isCause }: Side & { isCause?: (symptom?: string) => boolean }) {
-  const { requests, p50_us: p50, p90_us: p90, symptoms = [] } = cohort;
+  const { requests, p50_us: p50, p90_us: p90, p99_us: p99, symptoms = [] } = cohort;
   const people = visitors({ row, cohort });
   return (
     <div>
@@ -32,6 +32,7 @@ function Observed({ row, cohort = {}, isCause }: Side & { isCause?: (symptom?: s
       <span class="note">
         {people && ` · ${plural(people.total, "visitor")}`}
         {p50 && ` · p50 ${latency(p50)} · p90 ${latency(p90)}`}
+        {p99 && ` · p99 ${latency(p99)}`}
       </span>
       {symptoms.map((s) => (
         <div key={s.symptom}>

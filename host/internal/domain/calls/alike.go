@@ -35,7 +35,8 @@ func (b *Batch) addAlike(tx store.Tx, r *statev1.Rollout, all *statev1.StepCount
 	}
 	alike, uncompared := *b, *b
 	alike.Service, uncompared.Service = alikeName(b.Service), uncomparedName(b.Service)
-	alike.Calls, uncompared.Calls = b.placement.pair(canary, stable).divide(b.Calls)
+	paired, unpaired := b.placement.pair(canary, stable).divide(b.Calls)
+	alike.Calls, uncompared.Calls = counted(paired), counted(unpaired)
 	counts, err := LoadCounts(tx, alike.Service, r)
 	if err != nil {
 		return nil, err
@@ -48,7 +49,7 @@ func (b *Batch) addAlike(tx store.Tx, r *statev1.Rollout, all *statev1.StepCount
 		return !ofRollout(call, r) || warmsUp(r, all, b.Received) || inWarmup(all, call, b.Received)
 	})
 	err = cmp.Or(err, alike.addToStep(tx, r, counts), alike.addToWindows(tx), uncompared.addToWindows(tx))
-	alike.Service = b.Service
+	alike.Service, alike.Calls = b.Service, paired
 	return &alike, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/host/internal/state/apperrors"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
+	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/judge"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -90,6 +91,10 @@ func (b *Batch) addToComparison(tx store.Tx, r Rollout, counts *statev1.StepCoun
 	var compared []comparison.Call
 	for _, call := range b.Calls {
 		sample, canary := call.GetSample(), call.GetVariant() == spec.GetCanaryVariant()
+		gaveUp := call.GetCode() == classify.Abandoned && !sample.GetTest() && !sample.GetRepetition()
+		if sample.GetUncounted() && !gaveUp {
+			continue
+		}
 		one := comparison.Call{
 			Canary: canary != sample.GetPinned(), Pinned: sample.GetPinned(), Share: sample.GetBasisPoints(), Client: sample.GetClient(), Count: 1,
 			Sample: sample, Route: sample.GetRoute(), Code: call.GetCode(), Latency: time.Duration(call.GetLatencyUs()) * time.Microsecond,

@@ -153,7 +153,7 @@ func withIdlePoints(s *statev1.RolloutSeries) *statev1.RolloutSeries {
 }
 
 func cohortOf(h *statev1.Histogram) *donav1.Cohort {
-	c := &donav1.Cohort{Requests: h.Requests, P50Us: tally.Quantile(h, 0.5), P90Us: tally.Quantile(h, 0.9)}
+	c := &donav1.Cohort{Requests: h.Requests, P50Us: tally.Quantile(h, 0.5), P90Us: tally.Quantile(h, 0.9), P99Us: tally.Quantile(h, 0.99)}
 	if h.Errors > 0 {
 		c.Symptoms = []*donav1.SymptomCount{{Symptom: classify.Failure.String(), Requests: h.Errors}}
 	}

@@ -85,22 +85,26 @@ func Add(tx store.Tx, r Rollout, b Batch) error {
 	if err != nil {
 		return err
 	}
-	b.Calls = slices.DeleteFunc(b.Calls, func(call *donav1.CallOutcome) bool { return call.GetSample().GetUncounted() })
+	reported := b // addToStep replaces some calls with copies, which the placement does not know
+	b.Calls = counted(b.Calls)
 	if r.Running {
-		reported := b // addToStep replaces some calls with copies, which the placement does not know
-		reported.Calls = slices.Clone(b.Calls)
 		if err := b.addToStep(tx, r.Record, counts); err != nil {
 			return err
 		}
 		alike, err := reported.addAlike(tx, r.Record, counts)
 		if err == nil && !b.Abandoned {
-			err = cmp.Or(alike, &b).addToComparison(tx, r, counts)
+			err = cmp.Or(alike, &reported).addToComparison(tx, r, counts)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return b.addToWindows(tx)
+}
+
+// counted returns a copy of the calls that are part of the statistics.
+func counted(calls []*donav1.CallOutcome) []*donav1.CallOutcome {
+	return slices.DeleteFunc(slices.Clone(calls), func(call *donav1.CallOutcome) bool { return call.GetSample().GetUncounted() })
 }
 
 // count adds one call of the batch to a histogram.

@@ -69,7 +69,7 @@ func (in *Input) NextDraw(checks []Check) (next *statev1.CohortDraw, reason stri
 	switch {
 	case a.Concern == comparison.Widespread && (waits || sameClients):
 		reason = gate.Detail
-	case unsettled && waits && sameClients:
+	case unsettled && waits && sameClients, in.failsUntriedClient():
 		reason = gate.Detail
 	case oneSided, untriedFix && sameClients:
 		reason = "all active clients were on the same variant"

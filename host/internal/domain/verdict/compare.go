@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -14,12 +16,6 @@ const (
 	// maxFullShareFailures is how often the canary may look worse with all traffic, each time to
 	// recover with half of it.
 	maxFullShareFailures = 2
-
-	// A service with only streams breaches at minFailedOpens failures on the canary, if stable has
-	// minStableStreams open and the streams come from minStreamClients.
-	minFailedOpens   = 20
-	minStableStreams = 10
-	minStreamClients = 10
 )
 
 // earlierAttempt discards a result from before the step was repeated.
@@ -70,27 +66,6 @@ func (in *Input) failingWithoutStable(c Check) (Check, bool) {
 	return c.with(Missing, "%s recent requests failed on %s, and %s has no eligible endpoint to compare with", recent, in.Plan.Canary, in.Plan.Stable), true
 }
 
-// failsToOpenStreams covers a service that has only long-lived streams, such as WebSockets. A
-// stream has no outcome until it ends, so the plugin sees no calls to stable.
-func (in *Input) failsToOpenStreams(c Check) (Check, bool) {
-	t := in.Traffic
-	canary, stable := tally.Failures(t.Step.Canary), tally.Failures(t.Step.Stable)
-	canary.Total += t.CanaryOpen.Streams()
-	fewClients := in.Comparison.Sticky && in.Comparison.Clients < minStreamClients
-	switch {
-	case !in.Plan.noErrorLimit, stable.Total >= minBaseline: // another check decides
-		return c, false
-	case in.Share > ControlShare, fewClients: // stable may lack failures by chance
-		return c, false
-	case canary.Bad < minFailedOpens, canary.Value() <= in.Plan.ErrorLimit():
-		return c, false
-	case stable.Bad > 0, t.StableOpen.Streams() < minStableStreams:
-		return c, false
-	}
-	return c.with(Breach, "%d requests failed on %s, while %s has %d open streams and no failure",
-		canary.Bad, in.Plan.Canary, in.Plan.Stable, t.StableOpen.Streams()), true
-}
-
 // worseWithAllTraffic repeats the step at 50% to find out whether the canary is the cause.
 func (in *Input) worseWithAllTraffic(c Check) (Check, bool) {
 	switch {
@@ -98,11 +73,18 @@ func (in *Input) worseWithAllTraffic(c Check) (Check, bool) {
 		return c, false
 	case in.Fleet.StableDown:
 		return c.with(Missing, "%s; %s has no eligible endpoint to compare with", c.Detail, in.Plan.Stable), true
-	case in.FullShareFailures >= maxFullShareFailures:
-		return c.with(Breach, "%s; this happened %d times with all traffic, and never with half of it", c.Detail, in.FullShareFailures+1), true
 	}
 	c.NeedsBaseline = true
-	return c, true
+	return in.limitRepetitions(c), true
+}
+
+// limitRepetitions turns a check that asks for a repetition at 50% into a breach, if the last ones found nothing.
+func (in *Input) limitRepetitions(c Check) Check {
+	if !c.NeedsBaseline || in.FullShareFailures < maxFullShareFailures {
+		return c
+	}
+	c.NeedsBaseline = false
+	return c.with(Breach, "%s; this happened %d times with all traffic, and never with half of it", c.Detail, in.FullShareFailures+1)
 }
 
 // awaitsTest reports whether a test of a route is running. A repetition or a draw would take away its
@@ -111,10 +93,10 @@ func (in *Input) awaitsTest() bool {
 	return in.Comparison.Testable && !in.ControlSplit && in.Dwell < in.Plan.evidenceWait()
 }
 
-// CountFullShareFailure returns FullShareFailures after the check at an index has asked for a
-// baseline. Only the compare gate tries again with all traffic.
-func (in *Input) CountFullShareFailure(check int) uint32 {
-	if check != in.Plan.ComparisonQuery() {
+// CountFullShareFailure returns FullShareFailures after a check has asked for a baseline. Only the
+// compare gate tries again with all traffic.
+func (in *Input) CountFullShareFailure() uint32 {
+	if !in.Plan.comparisonDecides() {
 		return 0
 	}
 	return in.FullShareFailures + 1
@@ -123,9 +105,19 @@ func (in *Input) CountFullShareFailure(check int) uint32 {
 // RetriesFullShare reports whether a repetition at 50% found no difference and leaves the
 // canary's trouble with all traffic unexplained, because stable was healthy.
 func (in *Input) RetriesFullShare() bool {
-	t := in.Traffic
 	repeated := in.ControlSplit && in.FullShareFailures > 0 && in.Step > in.Plan.evidenceStep()
-	fewFailures := tally.Failures(t.Step.Stable).Value() <= in.Plan.ErrorLimit()/2
-	healthy := fewFailures && tally.Latency(t.Step.Stable, 50) <= 2*tally.Latency(t.EarlierStable, 50)
-	return repeated && healthy && in.wasPlacedAlike()
+	return repeated && !in.stableStruggles() && in.wasPlacedAlike()
+}
+
+// stableStruggles reports whether stable is worse in this step than it was before, or close to a
+// limit that the user has set.
+func (in *Input) stableStruggles() bool {
+	p, now, before := in.Plan, in.Traffic.Step.Stable, in.Traffic.EarlierStable
+	failsMore := tally.Rates{Canary: tally.Unanswered(now), Stable: tally.Unanswered(before)}.Worse(0, passZ)
+	nearErrorLimit := !p.noErrorLimit && tally.Failures(now).Value() > p.ErrorLimit()/2
+	slower := tally.Latency(now, 50) > 2*tally.Latency(before, 50) || comparison.InTail(tally.Latency(now, 99.5), tally.Latency(before, 99))
+	limit := units.Millis(uint64(p.Spec.GetMaxLatencyMs()))
+	nearLatencyLimit := limit > 0 && tally.Latency(now, p.percentile()) > limit/2
+	nearLimit := nearErrorLimit || nearLatencyLimit
+	return failsMore || slower || nearLimit
 }

@@ -80,6 +80,18 @@ func (in *Input) suspectedRoute(c Check) (Check, bool) {
 	return c.waitingFor("checking a possible difference: %s", c.Detail), in.Dwell < limit
 }
 
+// awaitFirstRequest keeps a rollout at its first share while nothing reports requests to either variant.
+// A larger share would send the first ones to a canary that nothing has checked.
+func (in *Input) awaitFirstRequest(c Check) (Check, bool) {
+	t := in.Traffic
+	completed := in.Comparison.Requests + in.Counts.Total + t.Step.Stable.GetRequests() + t.EarlierStable.GetRequests()
+	silent := completed == 0 && len(t.CanaryOpen)+len(t.StableOpen) == 0
+	unchecked := silent && in.Rehearsal.Pages == 0 && !in.sendsNothing()
+	return c.with(Missing, noCallers), unchecked && in.requestsLacking() > 0
+}
+
+const noCallers = "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic to promote on health alone"
+
 func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	if !in.gathersEvidence() {
 		return c, false
@@ -104,7 +116,7 @@ func (in *Input) awaitEvidence(c Check) (Check, bool) {
 	case lacking > 0 && a.Requests == 0 && in.Counts.Total > 0:
 		c = c.with(Missing, "no requests to compare yet; a request does not count if a flag or a failover chose its variant")
 	case lacking > 0 && a.Requests == 0:
-		c = c.with(Missing, "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic with gate: compare to promote on health alone")
+		c = c.with(Missing, noCallers)
 	case lacking > 0 && expired:
 		c = c.with(Missing, "too little traffic: %s must serve %d more requests", in.Plan.Canary, lacking)
 	case wantsMore && !a.Sticky:
@@ -145,11 +157,24 @@ func (in *Input) investigates() bool {
 	return in.Dwell < limit && in.waitsForEvidence() && in.evidenceGathered() < concernFactor
 }
 
-// waitsForEvidence reports whether the settings call for wantedRequests. A user's own steps do so
-// only together with evidence_wait.
+// waitsForEvidence reports whether the settings call for wantedRequests.
 func (in *Input) waitsForEvidence() bool {
-	requested := in.Plan.Spec.GetEvidenceWaitSeconds() > 0 && !in.Fleet.InheritedWait
-	return in.Plan.DefaultPace() || requested && in.Plan.hasControl()
+	p := in.Plan
+	requested := p.Spec.GetEvidenceWaitSeconds() > 0 && !in.Fleet.InheritedWait
+	return p.DefaultPace() || p.hasControl() && (requested || !p.hurries())
+}
+
+// hurries reports whether the user has chosen shorter steps than the default ones. Their author wants
+// speed, which a wait of ten minutes would undo.
+func (p Plan) hurries() bool {
+	usual := units.Seconds(defaults.StepSeconds)
+	var total time.Duration
+	hasShortStep := false
+	for step := range p.Steps {
+		total += p.Duration(step)
+		hasShortStep = hasShortStep || p.Duration(step) < usual
+	}
+	return hasShortStep && total < usual*time.Duration(len(defaults.Schedule))
 }
 
 // hasControl reports whether any step leaves stable enough traffic to compare with.

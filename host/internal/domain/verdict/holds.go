@@ -100,7 +100,7 @@ func (in *Input) worsePeriod(p probe, canary, stable Observations) timeline {
 		return nil
 	}
 	tolerated := toleranceFor(p.rate(stable.since(period.began())).Value())
-	if !in.waitsForEvidence() { // the user's own steps are not extended for a few errors
+	if !in.waitsForEvidence() { // the user's own short steps are not extended for a few errors
 		tolerated.surprise = clearSurprise
 	}
 	oneBurst := period.latestFailure()-period.began() < comparison.BurstSeconds
@@ -108,6 +108,15 @@ func (in *Input) worsePeriod(p probe, canary, stable Observations) timeline {
 		return nil
 	}
 	return period
+}
+
+// slower holds a canary whose median has doubled, in any step.
+func (in *Input) slower(c Check) (Check, bool) {
+	p := in.Plan
+	if !in.Comparison.Slower {
+		return c, false
+	}
+	return c.with(Missing, "%s; %s is not promoted while that lasts; %s", c.Detail, p.Canary, p.acceptAdvice()), true
 }
 
 // refusesMost holds a canary that refuses most requests of its users.

@@ -52,7 +52,7 @@ type compareRule struct {
 }
 
 // hostEvidence has the compareRules that find a fault in evidence of the host's own.
-var hostEvidence = []string{"worse than a last resort", "failing without stable", "fails to open streams", "worse with all traffic", "shared fault", "refuses most requests"}
+var hostEvidence = []string{"worse than a last resort", "failing without stable", "fails more requests", "worse with all traffic", "shared fault", "refuses most requests"}
 
 // overrules reports whether a rule would decide against a user's replacement of the plugin. It may
 // still hold a rollout about which that plugin is undecided.
@@ -87,13 +87,16 @@ var compareRules = []compareRule{
 	{"no result", (*Input).noResult},
 	{"worse than a last resort", (*Input).worseThanLastResort},
 	{"failing without stable", (*Input).failingWithoutStable},
-	{"fails to open streams", (*Input).failsToOpenStreams},
+	{"fails more requests", (*Input).failsMoreRequests},
 	{"worse with all traffic", (*Input).worseWithAllTraffic},
 	{"shared fault", (*Input).sharedFault},
 	{"proven, but stable is worse", (*Input).provenButStableIsWorse},
 	{"keeps failing", (*Input).keepsFailing},
+	{"fails too often", (*Input).failsTooOften},
+	{"slower", (*Input).slower},
 	{"refuses most requests", (*Input).refusesMost},
 	{"suspected route", (*Input).suspectedRoute},
+	{"no requests", (*Input).awaitFirstRequest},
 	{"evidence step", (*Input).awaitEvidence},
 	{"likely difference", (*Input).likelyDifference},
 }
@@ -119,7 +122,7 @@ func (in *Input) TrafficChecks() (checks []Check) {
 	}
 	for _, rule := range rules {
 		if c, applies := rule.check(in); applies {
-			checks = append(checks, in.waiveWithoutTraffic(c))
+			checks = append(checks, in.limitRepetitions(in.waiveWithoutTraffic(c)))
 		}
 	}
 	return checks

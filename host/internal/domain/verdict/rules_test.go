@@ -324,7 +324,7 @@ func TestCompareRules(t *testing.T) {
 			{"broken", "", stableDown("", 1000), Missing, "v1 has no eligible endpoint to compare with"},
 			{"flawed beside a last resort", "", stableDown("v0", 300), Missing, "300 of 1000"},
 		},
-		"fails to open streams": {
+		"fails more requests": {
 			{"only streams", "", onlyStreams, Breach, "20 requests failed on v2, while v1 has 10 open streams"},
 		},
 		"worse with all traffic": {
