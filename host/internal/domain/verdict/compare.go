@@ -78,6 +78,13 @@ func (in *Input) worseWithAllTraffic(c Check) (Check, bool) {
 	return in.limitRepetitions(c), true
 }
 
+// justifiesRepetition reports whether a check may ask for a repetition at 50%. With the compare gate, three
+// of them roll back, so a difference that is not clear must first have lasted.
+func (in *Input) justifiesRepetition(isClear bool) bool {
+	lasted := in.Now.Sub(in.StepStarted) >= in.Plan.Duration(in.Step)+maxEarlyWait
+	return isClear || lasted || !in.Plan.comparisonDecides()
+}
+
 // limitRepetitions turns a check that asks for a repetition at 50% into a breach, if the last ones found nothing.
 func (in *Input) limitRepetitions(c Check) Check {
 	if !c.NeedsBaseline || in.FullShareFailures < maxFullShareFailures {

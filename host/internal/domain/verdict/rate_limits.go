@@ -47,7 +47,7 @@ func (in *Input) againstStable(c Check, of measure, limit float64, what string) 
 	case in.placedApart():
 		return c.with(Missing, "%s; the variants serve different regions%s", c.Detail, in.placementNote())
 	case in.starvesStable():
-		c.NeedsBaseline = true
+		c.NeedsBaseline = in.justifiesRepetition(c.Verdict == Breach)
 		return c.with(Missing, "%s; stable has no traffic to compare with", c.Detail)
 	case step.Stable.Total < minBaseline && step.Canary.Total >= maxWithoutBaseline:
 		return c

@@ -139,7 +139,9 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	}
 	for _, canary := range []tally.Rate{step, recent} {
 		if canary.Value() > max(stable.Value()+limit, 2*stable.Value()) {
-			c.NeedsBaseline = in.starvesStable() && !in.Fleet.StableDown && canary.Bad >= minBad
+			isClear := canary.Surprise(stable.Value()+limit) > clearSurprise
+			noControl := in.starvesStable() && !in.Fleet.StableDown
+			c.NeedsBaseline = noControl && canary.Bad >= minBad && in.justifiesRepetition(isClear)
 			return c.with(Missing, "requests that are overdue or were abandoned by the caller: %s", tally.Rates{Canary: canary, Stable: stable}), true
 		}
 	}
