@@ -33,7 +33,7 @@ type Assessment struct {
 	Corroborated bool `json:"corroborated,omitempty"`  // for several clients, and not on stable
 	Untestable   bool `json:"untestable,omitempty"`    // so only a new draw can bring them to stable
 	Testable     bool `json:"testable,omitempty"`      // a test can settle one soon
-	ServerErrors bool `json:"server_errors,omitempty"` // a corroborated one has those, for several users
+	ServerErrors bool `json:"server_errors,omitempty"` // a corroborated one has those
 
 	Requests uint64 `json:"requests,omitempty"` // of both variants
 	Clients  uint64 `json:"clients,omitempty"`
@@ -79,6 +79,8 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	switch route := decisiveRoute(c, f); {
 	case route != nil:
 		reply.Detail, basis = route.GetDetail(), trafficOf(c, route.GetRoute())
+	case f.concern == NoConcern && a.Failing:
+		reply.Detail, basis = "one or two users keep getting server errors from "+req.GetCanaryVariant(), c.GetRecent()
 	case f.concern == NoConcern:
 		reply.Detail = describeCoverage(c, a, req.GetStableVariant())
 		basis = &donav1.ComparedTraffic{Canary: c.GetAll().GetCanary(), Stable: c.GetAll().GetStable()}
@@ -140,6 +142,9 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		a.Slower = f.kind == doubledMedian
 		a.Ordinary = mayBlock(f.symptom) && find(c.GetAll().GetCanary(), f.symptom).GetVisitors() == 1
 	}
+	if stepPercent == 100 && newClientFails(c) {
+		a.Suspected, a.Failing = true, true
+	}
 	for _, route := range c.GetSuspectedRoutes() {
 		a.Suspected = true
 		if refusesOneUser(c, route) {
@@ -153,7 +158,7 @@ func assess(c *donav1.Comparison, stepPercent uint32, stableName string) (Assess
 		noTest := route.GetOlderCallers() || route.GetSymptom() == classify.Slow.String()
 		a.Untestable = a.Untestable || corroborated && noTest
 		a.Testable = a.Testable || route.GetTestable()
-		a.ServerErrors = a.ServerErrors || corroborated && failsForSeveral(route)
+		a.ServerErrors = a.ServerErrors || corroborated && hasServerErrors(route)
 	}
 	if route := decisiveRoute(c, f); route != nil {
 		a.Difference = difference(classify.ParseSymptom(route.GetSymptom()), route.GetRoute())
@@ -178,13 +183,13 @@ func refusesOneUser(c *donav1.Comparison, route *donav1.SuspectedRoute) bool {
 	return judge.RefusesOneClient(route) && !mayRefuseAll && !onlyUser
 }
 
-func failsForSeveral(route *donav1.SuspectedRoute) bool {
-	return route.GetSymptom() == classify.Failure.String() && route.GetClients() > 1
+func hasServerErrors(route *donav1.SuspectedRoute) bool {
+	return route.GetSymptom() == classify.Failure.String()
 }
 
-// FailsOnlyOnCanary reports whether a route keeps giving several users server errors, and works on stable.
+// FailsOnlyOnCanary reports whether a route keeps giving its users server errors, and works on stable.
 func FailsOnlyOnCanary(route *donav1.SuspectedRoute) bool {
-	return failsForSeveral(route) && route.GetWorksOnStable()
+	return hasServerErrors(route) && route.GetWorksOnStable()
 }
 
 // decisiveRoute returns the most suspected route, unless the rate tests have as much to report.

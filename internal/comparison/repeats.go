@@ -77,6 +77,21 @@ func isOwnControl(t *statev1.TrafficState, call Call) bool {
 	return triedBoth && worksOnStable && call.Symptom == classify.Failure
 }
 
+// newClientFails reports whether one or two clients keep failing in the recent traffic, more than stable's
+// clients did. A sticky client may first reach the canary in the last step, which must then last until
+// package judge has enough of its requests.
+func newClientFails(c *donav1.Comparison) bool {
+	const minRepeats = 2
+	recent, stable := c.GetRecent().GetCanary(), c.GetAll().GetStable()
+	repeated := find(recent, classify.Failure).GetRepeatedRequests()
+	if repeated < minRepeats || classify.Covers(c.GetAccepted(), classify.Failure.String()) {
+		return false
+	}
+	usual := float64(find(stable, classify.Failure).GetRequests()) / float64(max(stable.GetRequests(), 1))
+	rate := float64(repeated) / float64(recent.GetRequests())
+	return rate >= max(margins[classify.Failure].service, 3*usual)
+}
+
 // onlyRepeats reports whether the repeated failures of such clients explain a symptom.
 func onlyRepeats(t *donav1.ComparedTraffic, s classify.Symptom) bool {
 	repeated := float64(find(t.GetCanary(), s).GetRepeatedRequests())

@@ -21,6 +21,9 @@ const (
 	provenTail    = 0.01
 	suspectedTail = provenTail / 2
 
+	// minLongPoll is the lowest median of a route that may be a long poll.
+	minLongPoll = time.Second
+
 	// A caller has waited unusually long after waitFactor times stable's p99, and at least waitFloor more.
 	// Hardly any response of a version that is 20% slower takes that long, so a hedged call or a closed tab does not.
 	waitFactor = 1.5
@@ -54,14 +57,14 @@ func (r Recorder) waitedUnusually(call Call) bool {
 	return p99 > 0 && call.Latency > max(time.Duration(waitFactor*float64(p99)), p99+waitFloor)
 }
 
-// addToSlowest counts a normal response. A quick route that has become slower, but is still within the
-// service's p99, is left to the symptom slow.
+// addToSlowest counts a normal response, unless it may be a long poll, whose time depends on the news.
 func (r Recorder) addToSlowest(call Call, route, service *statev1.TrafficState) {
 	p99 := usualP99(route, service)
-	if call.Symptom != classify.None || call.Latency == 0 || p99 == 0 {
+	timed := call.Symptom == classify.None && call.Latency > 0
+	mayBeLongPoll := histogram(route.GetStableLatency()).quantile(0.5) >= minLongPoll
+	if !timed || p99 == 0 || mayBeLongPoll {
 		return
 	}
-	p99 = max(p99, usualP99(nil, service))
 	if InTail(call.Latency, p99) {
 		call.Symptom = classify.Slow
 	}

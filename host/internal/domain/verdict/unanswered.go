@@ -121,6 +121,9 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	}
 	if !in.starvesStable() && !in.mayHaveStalled(w, limit) {
 		periods := []tally.Rates{in.unansweredInStep(w, w.hung), t.Late.rates(w.abandoned), t.Last10.rates(w.abandoned), t.Last60.rates(w.abandoned)}
+		if in.Pause.GetCount() > 0 { // in a pause, only the canary's longest calls end
+			periods = periods[:1]
+		}
 		for _, r := range periods {
 			if provenWorse(r, limit) && r.Canary.Value() > 2*r.Stable.Value() {
 				return c.with(Breach, "requests that hung or were abandoned by the caller: %s", r), true
@@ -139,7 +142,7 @@ func (in *Input) unansweredCalls() (Check, bool) {
 	}
 	for _, canary := range []tally.Rate{step, recent} {
 		if canary.Value() > max(stable.Value()+limit, 2*stable.Value()) {
-			isClear := canary.Surprise(stable.Value()+limit) > clearSurprise
+			isClear := step.Surprise(stable.Value()+limit) > clearSurprise
 			noControl := in.starvesStable() && !in.Fleet.StableDown
 			c.NeedsBaseline = noControl && canary.Bad >= minBad && in.justifiesRepetition(isClear)
 			return c.with(Missing, "requests that are overdue or were abandoned by the caller: %s", tally.Rates{Canary: canary, Stable: stable}), true
