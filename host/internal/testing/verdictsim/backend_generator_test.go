@@ -1,6 +1,7 @@
 package verdictsim
 
 import (
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"time"
@@ -110,6 +111,18 @@ const (
 var defectKinds = []defectKind{serverErrors, errorsUnderLoad, hangs, hangsUnderLoad, slowTail, slowerMedian, customerErrors, customerHangs, onlyNotFound}
 
 func (p backendPlan) healthy() bool { return p.defect == defect{} }
+
+func (p backendPlan) String() string {
+	text := fmt.Sprintf("%s rate=%g clients=%d affinity=%q proxies=%d customer=%g deadline=%s hedge=%s closed_tabs=%g long_polls=%g median=%s spread=%g routes=%d errors=%g not_found=%g",
+		p.protocol, p.rate, p.clients, p.affinity, p.proxies, p.customer, p.deadline, p.hedgeAfter, p.closedTabs, p.longPolls, p.median, p.spread, p.routes, p.errors, p.notFound)
+	if e := p.event; e.kind != "" {
+		text += fmt.Sprintf(" event=%q size=%g begin=%s duration=%s", e.kind, e.size, e.begin, e.duration)
+	}
+	if d := p.defect; d.kind != "" {
+		text += fmt.Sprintf(" defect=%q share=%g delay=%s times=%g load=%g", d.kind, d.share, d.delay, d.times, d.load)
+	}
+	return text
+}
 
 // generateBackend gives 3 of 13 seeds a defect, so 650 seeds are 500 healthy and 150 faulty releases.
 func generateBackend(seed uint64) backendPlan {

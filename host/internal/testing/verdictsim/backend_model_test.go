@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// backendHistory is how long stable has traffic before the rollout.
-	backendHistory = 30 * time.Second
+	// backendHistory is how long stable has traffic before the rollout, which starts between two ticks.
+	backendHistory = 30*time.Second + time.Second/4
 	// proxyTimeout is the default of dona proxy --upstream-timeout.
 	proxyTimeout  = 15 * time.Second
 	hangTime      = time.Hour

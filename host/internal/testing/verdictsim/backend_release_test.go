@@ -36,20 +36,10 @@ func (r backendResult) String() string {
 	return fmt.Sprintf("%s after %d s, at up to %g%%, with %d calls harmed. %s", verdict, r.Seconds, r.PeakPercent, r.Harmed, r.Reason)
 }
 
-func (p backendPlan) String() string {
-	text := fmt.Sprintf("%+v %+v", p.backendCallers, p.backendService)
-	if p.event.kind != "" {
-		text += fmt.Sprintf(" %+v", p.event)
-	}
-	if !p.healthy() {
-		text += fmt.Sprintf(" %+v", p.defect)
-	}
-	return text
-}
-
-// observation is how long a release is followed: for 6,000 calls, but between 10 and 30 minutes.
+// observation is how long a release is followed: for 6,000 calls, but between 15 and 30 minutes.
+// A step may wait 10 minutes for evidence, and then pass.
 func (p backendPlan) observation() time.Duration {
-	return min(max(scaled(time.Second, 6000/max(p.rate, 1)), 10*time.Minute), 30*time.Minute)
+	return min(max(scaled(time.Second, 6000/max(p.rate, 1)), 15*time.Minute), 30*time.Minute)
 }
 
 // seedGlobalRandom makes math/rand/v2 repeatable for a test. See seeded_test.go.
@@ -68,7 +58,7 @@ func (p backendPlan) run(t *testing.T, settings func(*donav1.StartRolloutRequest
 	var stopped atomic.Bool
 	var harmed atomic.Int64
 	c := scenario{trace: publicPages, seed: p.seed, proxyCount: p.proxies, before: backendHistory, settings: settings}
-	c.ingress = b.configureProxy
+	c.ingress, c.offset = b.configureProxy, time.Second/7
 	c.history = func(s *simulation) {
 		var caller backendCaller = &proxiedCaller{backend: b, proxies: s.proxies}
 		if p.protocol == overXDS {
@@ -88,7 +78,7 @@ func (p backendPlan) run(t *testing.T, settings func(*donav1.StartRolloutRequest
 	}
 	c.run(t, func(_ *testing.T, s *simulation) {
 		for s.latest().Record.EndedMs == 0 && time.Since(s.started) < p.observation() {
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(time.Second / 2)
 		}
 		stopped.Store(true)
 		result = s.backendResult()
@@ -110,7 +100,8 @@ func (s *simulation) backendResult() backendResult {
 	for _, change := range s.transitions {
 		r.PeakPercent = max(r.PeakPercent, change.NextPercent)
 		if *logTransitions {
-			s.t.Logf("step %d at %g%%, %s: %s", change.Record.StepIndex+1, change.NextPercent, change.Event, change.Record.Reason)
+			at := max(0, change.Record.LastTickMs-record.CreatedMs) / 1000
+			s.t.Logf("%d s: step %d at %g%%, %s: %s", at, change.Record.StepIndex+1, change.NextPercent, change.Event, change.Record.Reason)
 		}
 	}
 	return r

@@ -47,6 +47,10 @@ type scenario struct {
 	patience  time.Duration // after which a client gives up; 0 = never
 	before    time.Duration // how long stable has traffic before the rollout
 
+	// offset shifts the timers that start with the host and the proxies. Reports are aligned to the
+	// clock, and timers that expire at the same instant run in a random order.
+	offset time.Duration
+
 	proxyCount int     // 0 = two
 	layout     *layout // nil = one region, without a boundary
 
@@ -92,6 +96,7 @@ func (c scenario) simulate(t *testing.T, test func(*testing.T, *simulation)) {
 		if c.plugins != nil {
 			plugins = c.plugins(analyzer{s})
 		}
+		time.Sleep(c.offset)
 		s.host = newHost(t, c.reports, plugins)
 		s.applyLayout()
 		if c.rehearse {
