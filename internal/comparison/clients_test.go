@@ -44,15 +44,23 @@ func TestOnlyAFewAddressesMayBeBlocked(t *testing.T) {
 }
 
 // Each request without a cookie is assigned by itself, so the rate tests take one sender for a crowd.
-func TestOneStrangerProvesNoRate(t *testing.T) {
-	for standing, want := range map[donav1.ClientStanding]donav1.Verdict{
-		donav1.ClientStanding_CLIENT_STANDING_NEW:       donav1.Verdict_VERDICT_PASS,
-		donav1.ClientStanding_CLIENT_STANDING_RETURNING: donav1.Verdict_VERDICT_PASS,
-		donav1.ClientStanding_CLIENT_STANDING_ONLY:      donav1.Verdict_VERDICT_BREACH,
+// Its failures count only if stable works for it.
+func TestOneStrangerIsItsOwnControl(t *testing.T) {
+	for _, c := range []struct {
+		standing donav1.ClientStanding
+		onStable classify.Symptom
+		want     donav1.Verdict
+	}{
+		{donav1.ClientStanding_CLIENT_STANDING_NEW, classify.ClientError, donav1.Verdict_VERDICT_PASS},
+		{donav1.ClientStanding_CLIENT_STANDING_RETURNING, classify.NotFound, donav1.Verdict_VERDICT_PASS},
+		{donav1.ClientStanding_CLIENT_STANDING_NEW, classify.None, donav1.Verdict_VERDICT_BREACH},
+		{donav1.ClientStanding_CLIENT_STANDING_RETURNING, classify.None, donav1.Verdict_VERDICT_BREACH},
+		{donav1.ClientStanding_CLIENT_STANDING_ONLY, classify.None, donav1.Verdict_VERDICT_BREACH},
 	} {
+		standing, want := c.standing, c.want
 		r := NewRecorder(nil)
 		for client := uint32(1); client <= 200; client++ {
-			sender := call(1000+client, "GET /search", classify.None)
+			sender := call(1000+client, "GET /search", c.onStable)
 			sender.Sample = &donav1.CallSample{Source: 7, Standing: standing}
 			if sender.Canary {
 				sender.Symptom, sender.Code, sender.Repeated = classify.Failure, "500", true
@@ -67,9 +75,13 @@ func TestOneStrangerProvesNoRate(t *testing.T) {
 }
 
 // Behind a joined Service no request has a unit. Others fail now and then, so package judge marks no repeats.
-func TestOneAddressProvesNoRate(t *testing.T) {
-	for broken, want := range map[uint32]donav1.Verdict{1: donav1.Verdict_VERDICT_PASS, 6: donav1.Verdict_VERDICT_BREACH} {
+func TestOneAddressProvesOnlyFailures(t *testing.T) {
+	for _, broken := range []uint32{1, 6} {
 		for _, symptom := range []classify.Symptom{classify.Failure, classify.Denied} {
+			want := donav1.Verdict_VERDICT_BREACH
+			if broken == 1 && symptom == classify.Denied {
+				want = donav1.Verdict_VERDICT_PASS
+			}
 			r := NewRecorder(nil)
 			for i := range uint32(1400) {
 				one := call(1+i, "POST /notes", classify.None)

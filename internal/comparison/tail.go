@@ -1,7 +1,6 @@
 package comparison
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -42,13 +41,12 @@ const (
 func InTail(latency, p99 time.Duration) bool { return latency > max(tailFactor*p99, p99+tailFloor) }
 
 // usualP99 returns stable's p99 for a route, which may be nil, or else for the service. It is 0 if nothing is
-// usual, because stable does not serve the route. It may be new, or a long poll without news.
+// usual, because stable hardly serves the route. It may be new, or a long poll without news.
 func usualP99(route, service *statev1.TrafficState) time.Duration {
-	own := histogram(route.GetStableLatency())
-	if len(own) == 0 && route.GetCounts().GetStable().GetRequests() >= minTimed {
-		return 0
+	if route.GetCounts().GetStable().GetRequests() >= minTimed {
+		return histogram(route.StableLatency).quantile(0.99)
 	}
-	return cmp.Or(own.quantile(0.99), histogram(service.StableLatency).quantile(0.99))
+	return histogram(service.StableLatency).quantile(0.99)
 }
 
 // waitedUnusually reports whether an abandoned call counts as a failure.

@@ -14,15 +14,19 @@ const seeds = 40
 
 func TestSameEvidenceGivesTheSameResultInEveryPhase(t *testing.T) {
 	for seed := range uint64(seeds) {
+		var status int
 		run := func(promoted bool) (Level, int) {
 			s := newSite(seed)
 			s.promoted = promoted
-			status, share := s.anyError(), s.random.Float64()
+			status = s.anyError()
+			share := s.random.Float64()
 			return s.saves(60, 1+s.random.Uint32N(8), func(_ uint32, old bool) int { return errorIf(!old && s.random.Float64() < share, status) })
 		}
 		before, failuresBefore := run(false)
 		after, failuresAfter := run(true)
-		if before != after || failuresBefore != failuresAfter {
+		// Before the promotion, one client's server errors are enough.
+		sooner := status >= 500 && before == Proven && failuresBefore < failuresAfter
+		if !sooner && (before != after || failuresBefore != failuresAfter) {
 			t.Errorf("seed %d: level %d after %d failures in the steps, and %d after %d later", seed, before, failuresBefore, after, failuresAfter)
 		}
 	}
@@ -46,7 +50,8 @@ func TestNoSuccessIsPermanent(t *testing.T) {
 	}
 }
 
-func TestOneClientCannotStartATest(t *testing.T) {
+func TestOneClientProvesOnlyServerErrorsBeforeThePromotion(t *testing.T) {
+	proofs := 0
 	for seed := range uint64(seeds) {
 		s := newSite(seed)
 		s.promoted = seed%2 == 0
@@ -58,9 +63,16 @@ func TestOneClientCannotStartATest(t *testing.T) {
 		}
 		status := s.anyError()
 		level, _ := s.saves(80, 1+s.random.Uint32N(14), func(client uint32, old bool) int { return errorIf(client < 10 && !old, status) })
-		if level > Suspected {
+		mayProve := !s.promoted && status >= 500
+		if !mayProve && level > Suspected {
 			t.Errorf("seed %d: got level %d for status %d", seed, level, status)
 		}
+		if level == Proven {
+			proofs++
+		}
+	}
+	if proofs < 5 { // in the others, the user may have too few requests
+		t.Errorf("got %d proofs", proofs)
 	}
 }
 

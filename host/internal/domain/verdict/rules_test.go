@@ -326,6 +326,27 @@ func TestCompareRules(t *testing.T) {
 		},
 		"fails more requests": {
 			{"only streams", "", onlyStreams, Breach, "20 requests failed on v2, while v1 has 10 open streams"},
+			{"one client, which stable has served meanwhile", "", movedClient(classify.None), Breach, "40 of 40 sampled requests failed on v2, and 0 of 20 of the same users on v1"},
+		},
+		"fails too often": {
+			{"in the first step", "", func(in *Input) {
+				failingEachSecond(func(int64) uint64 { return 1 }, 0)(in)
+				in.Step, in.Share = 0, 500
+			}, Missing, "60 of 600 recent requests failed on v2, and 0 of 1000 on v1"},
+			{"for long", "", func(in *Input) {
+				failingEachSecond(func(int64) uint64 { return 1 }, 0)(in)
+				in.Dwell = time.Hour
+			}, Missing, "its share does not grow while over 5% fail"},
+		},
+		"slower": {
+			{"in any step", "", func(in *Input) { in.Comparison.Slower, in.Step = true, 1 }, Missing, "v2 is not promoted while that lasts; if that is intended"},
+		},
+		"no requests": {
+			{"in the evidence step", "", compared(0, time.Minute), Missing, "no caller reports requests"},
+			{"in the first step", "", func(in *Input) {
+				compared(0, time.Minute)(in)
+				in.Step, in.Share = 0, 500
+			}, Missing, "no caller reports requests"},
 		},
 		"worse with all traffic": {
 			{"once", "", noControl(0), Missing, "the plugin's text"},
@@ -355,6 +376,7 @@ func TestCompareRules(t *testing.T) {
 		},
 		"evidence step": {
 			{"one user keeps failing", "", failingUsers(1, 0), Pass, ""},
+			{"one client, which stable rejects", "", movedClient(classify.ClientError), Pass, ""},
 			{"several fail on stable too", "", failingUsers(4, 2), Pass, ""},
 			{"their failures are accepted", "", func(in *Input) {
 				failingUsers(4, 0)(in)
@@ -387,6 +409,10 @@ func TestCompareRules(t *testing.T) {
 			}, Missing, "run: dona rollout promote web --all"},
 			{"gathering", "", compared(300, time.Minute), Missing, "300 of 700 requests"},
 			{"the wait is over", "", compared(300, 11*time.Minute), Pass, ""},
+			{"own long steps", "step_seconds:60", compared(20, time.Minute), Missing, "20 of 700"},
+			{"a stall has ended", "", failingEachSecond(func(ago int64) uint64 { return 10 * only(ago >= 20 && ago < 24) }, 0), Pass, ""},
+			{"stable fails as often", "", failingEachSecond(func(int64) uint64 { return 1 }, 90), Pass, ""},
+			{"max_error replaces the limit", "max_error_percent:20", failingEachSecond(func(int64) uint64 { return 1 }, 0), Pass, ""},
 			{"short steps", "step_seconds:5", compared(20, time.Minute), Pass, ""},
 			{"own steps with evidence_wait", "step_seconds:5 evidence_wait_seconds:120", compared(20, time.Minute), Missing, "20 of 700"},
 			{"a controller's evidence_wait", "step_seconds:5 evidence_wait_seconds:120", func(in *Input) {
@@ -399,7 +425,6 @@ func TestCompareRules(t *testing.T) {
 			{"callers without samples on a quiet service", "step_seconds:5", unsampled(0, 20, 11*time.Minute), Pass, ""},
 			{"a symptom that continued without the canary", "", sharedFault(&statev1.CanaryPause{Unrelated: []string{"not-found"}}), Pass, ""},
 			{"below the minimum", "", compared(19, 11*time.Minute), Missing, "too little traffic"},
-			{"no traffic", "", compared(0, time.Minute), Missing, "no caller reports requests"},
 			{"no traffic is expected", "no_traffic:true", compared(0, time.Minute), Pass, ""},
 			{"a weak concern", "", concern(comparison.Possible, 2, time.Minute), Missing, "checking a possible difference"},
 			{"one user does not delay it", "", func(in *Input) { in.Comparison.Failing = true }, Pass, ""},

@@ -145,6 +145,7 @@ func (in *Input) unansweredCalls() (Check, bool) {
 			isClear := step.Surprise(stable.Value()+limit) > clearSurprise
 			noControl := in.starvesStable() && !in.Fleet.StableDown
 			c.NeedsBaseline = noControl && canary.Bad >= minBad && in.justifiesRepetition(isClear)
+			c.Waiting = in.Plan.comparisonDecides() && stable.Bad > 0 && !isClear // long polls often cause that for a moment
 			return c.with(Missing, "requests that are overdue or were abandoned by the caller: %s", tally.Rates{Canary: canary, Stable: stable}), true
 		}
 	}
