@@ -30,6 +30,10 @@ type IngressConfig struct {
 	// Sticky issues a cookie that keeps a browser's pages and their assets on one
 	// variant and one endpoint. Its random unit applies to requests for which Request returns none.
 	Sticky bool
+	// StickyBrowsers, unless Sticky is set, issues that cookie only for a browser's page load while
+	// several variants can serve, and pins no endpoint. It is the default of dona proxy, but not
+	// here, where an application may have set Sticky to false to get no cookie.
+	StickyBrowsers bool
 	// NoReplicaAffinity balances a sticky visitor's requests across the endpoints of its variant.
 	NoReplicaAffinity bool
 	// Transport calls the endpoints; nil = a direct transport that uses HTTP/2 for
@@ -47,7 +51,8 @@ type IngressConfig struct {
 	// Rewrite modifies the outbound request after X-Forwarded-* and Via have been set.
 	// Delete Via here if an endpoint is nginx, which otherwise does not compress responses.
 	Rewrite func(*httputil.ProxyRequest)
-	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit.
+	// Timeout limits the wait for an endpoint, as in TransportConfig; 0 = no limit. Unlike
+	// dona proxy, the SDK has no default, which would cut the application's own deadlines short.
 	Timeout time.Duration
 	// ServiceTimeout replaces Timeout with the upstream timeout in a service's policy, if it has one.
 	ServiceTimeout bool

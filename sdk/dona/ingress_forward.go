@@ -108,11 +108,11 @@ func (x *forwarding) send(upstream *ingressUpstream, config *IngressConfig) (err
 	switch {
 	case x.hop.purpose == purpose.Preview:
 		x.response, err = x.sendPreview(base, req, config) //nolint:bodyclose // relay or switchProtocols closes it
-	case config.Sticky:
+	case config.Sticky, config.StickyBrowsers && x.hop.service.needsSticky(req):
 		if x.visit == nil {
 			x.visit = new(visit)
 		}
-		x.response, err = x.hop.sendSticky(base, req, x.visit, !config.NoReplicaAffinity) //nolint:bodyclose // the same
+		x.response, err = x.hop.sendSticky(base, req, x.visit, config) //nolint:bodyclose // the same
 	default:
 		x.response, err = x.hop.sendObserved(base, req) //nolint:bodyclose // the same
 	}

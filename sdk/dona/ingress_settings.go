@@ -26,6 +26,7 @@ type trafficSplit struct {
 	weighted []string // the variants with a share of the traffic
 	replaced []string // the variants that serve only pages from before a promotion
 	standby  bool     // open pages may still use another variant
+	several  bool     // more than one variant can serve, or a rollout is about to add one
 }
 
 func newIngressSettings(config *donav1.ConfigSnapshot, p *decide.Program) *ingressSettings {
@@ -62,9 +63,11 @@ func splitOf(config *donav1.ConfigSnapshot, p *decide.Program) *trafficSplit {
 			serving = append(serving, e.Variant)
 		}
 	}
-	if len(serving) == 1 && !slices.ContainsFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis) {
+	analyzing := slices.ContainsFunc(config.Weights, (*donav1.VariantWeight).GetUnderAnalysis)
+	if len(serving) == 1 && !analyzing {
 		split.sole = serving[0]
 	}
+	split.several = len(serving) > 1 || analyzing || split.standby
 	return &split
 }
 

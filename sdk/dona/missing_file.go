@@ -38,7 +38,8 @@ func (v *visit) followsPage(variant string) bool {
 // ownsMiss reports whether a file that a variant lacks cannot belong to another variant's page:
 // the visitor has no such page, or the other variants lack the file too.
 func (v *visit) ownsMiss(variant string) bool {
-	return v.followsPage(variant) && (len(v.Tags) == 1 || v.search == foundNowhere)
+	onlyPage := len(v.Tags) == 1 && !v.olderPage
+	return v.followsPage(variant) && (onlyPage || v.search == foundNowhere)
 }
 
 // searchResult is the result of findResource.
@@ -64,7 +65,7 @@ func (a *attempt) misrouted() bool {
 		return false
 	}
 	pageUnknown := a.purpose == purpose.BlindSearch || v.Issued && v.FromPage
-	return pageUnknown || v.HasOtherTag(a.pick.Endpoint.Variant)
+	return pageUnknown || v.olderPage || v.HasOtherTag(a.pick.Endpoint.Variant)
 }
 
 // report ends the pick of an attempt, unless its outcome says nothing about its variant.

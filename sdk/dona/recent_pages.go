@@ -18,7 +18,8 @@ const (
 )
 
 // recentPages stands in for the sticky cookie when samples are taken without one. It records which
-// variant served each client's pages through this ingress. A client may replace another.
+// variant served each client's pages through this ingress. A client may replace another. With
+// StickyBrowsers, it tells the files of a new page from those of one that the cookie does not list.
 type recentPages struct {
 	mu      sync.Mutex
 	clients map[uint32]clientPages // by slot
@@ -73,7 +74,7 @@ func (a *attempt) notePage() {
 		return
 	}
 	h.service.sampler.sawPage.Store(true)
-	if h.visit != nil {
+	if h.visit != nil && !h.visit.browsersOnly {
 		return
 	}
 	if client := h.pageClient(a.req); client != 0 {

@@ -18,6 +18,9 @@ type visit struct {
 	affinity bool   // the visitor keeps its endpoint
 	kept     string // the ID of the endpoint that a pin selected
 
+	browsersOnly bool // see IngressConfig.StickyBrowsers
+	olderPage    bool // see mayBeFromOlderPage
+
 	next   Pick // for hop.send to use
 	search searchResult
 	held   *heldMiss

@@ -11,7 +11,8 @@ import (
 // pages. Without a record of those, as for a crawler, any variant with weight may have the page.
 func (h *hop) findResource(base http.RoundTripper, req *http.Request, resp *http.Response, current, served string) (_ *http.Response, err error) {
 	v := h.visit
-	unknown := len(v.Tags) == 0 && h.request.Unit == v.Unit && v.next.Decision.Kind != KindFlagTargeting
+	noRecord := len(v.Tags) == 0 && h.request.Unit == v.Unit
+	unknown := (noRecord || v.olderPage) && v.next.Decision.Kind != KindFlagTargeting
 	resend := func(tag string) (sent bool) {
 		if !v.revisit(req.Context(), h, tag, v.action == nil) { // a write goes only where an open page could send it
 			return false
@@ -51,7 +52,10 @@ func (v *visit) tagsToSearch(req *http.Request, current string, unknown bool) []
 	switch {
 	case unknown:
 		for _, variant := range split.weighted {
-			tags = append(tags, v.Tag(variant))
+			tags = withTags(tags, v.Tag(variant))
+		}
+		if v.olderPage {
+			tags = withTags(tags, v.standbyTags()...)
 		}
 	case v.action != nil: // only a page of its own variant has its ID
 	case !v.service.isPageFile(req, v.Kind):
@@ -62,10 +66,17 @@ func (v *visit) tagsToSearch(req *http.Request, current string, unknown bool) []
 			}
 		}
 	}
-	if !slices.Contains(tags, current) {
-		tags = append(tags, current)
+	return withTags(tags, current)
+}
+
+// withTags appends the tags that the list lacks.
+func withTags(list []string, tags ...string) []string {
+	for _, tag := range tags {
+		if !slices.Contains(list, tag) {
+			list = append(list, tag)
+		}
 	}
-	return tags
+	return list
 }
 
 func (v *visit) lastPageFrom(variant string) bool {

@@ -8,17 +8,19 @@ import (
 
 	"github.com/dodona-project/dodona/sdk/dona/internal/cachecontrol"
 	"github.com/dodona-project/dodona/sdk/dona/internal/purpose"
+	"github.com/dodona-project/dodona/sdk/dona/internal/reqkind"
 )
 
-// sendSticky is send for IngressConfig.Sticky. Page loads follow the current weights, and
+// sendSticky is send with a sticky cookie. Page loads follow the current weights, and
 // the requests of an open page go to the variant of the visitor's last page. If a resource is
 // missing there, the page may be in another tab or a cache, so earlier variants are tried.
 // v is storage for the state of the request.
-func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, affinity bool) (*http.Response, error) {
+func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, config *IngressConfig) (*http.Response, error) {
 	if isGRPC(contentType(req.Header)) {
 		return h.send(base, req)
 	}
-	v.begin(h.service, req, affinity)
+	v.begin(h.service, req, config.Sticky && !config.NoReplicaAffinity)
+	v.browsersOnly = !config.Sticky
 	h.visit = v
 	if h.request.Unit == "" {
 		h.request.Unit = v.Unit
@@ -35,6 +37,7 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 		v.stayWithPage(req.Context(), h)
 	}
 	v.next.assigned.openPage = openPage
+	v.olderPage = v.browsersOnly && h.mayBeFromOlderPage(req)
 	if err := h.keepAction(req); err != nil {
 		v.next.Cancel()
 		return nil, err
@@ -59,7 +62,9 @@ func (h *hop) sendSticky(base http.RoundTripper, req *http.Request, v *visit, af
 	if v.dependsOnVariant(resp, h.endpoint.Variant) {
 		cachecontrol.MakePrivate(resp.Header)
 	}
-	h.updateCookie(req, resp, current, served, missed)
+	if !v.browsersOnly || reqkind.IsNavigation(req) {
+		h.updateCookie(req, resp, current, served, missed)
+	}
 	return resp, nil
 }
 

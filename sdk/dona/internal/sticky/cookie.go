@@ -65,6 +65,9 @@ func (c *Cookie) Parse(signer *Signer, h http.Header) {
 	}
 }
 
+// HasCookie reports whether a request's header has a sticky cookie.
+func HasCookie(h http.Header) bool { return cookieValue(h) != "" }
+
 // cookieValue returns the first sticky cookie that has a unit, or "". A browser may send several,
 // such as one of a parent domain. It parses as Request.Cookies does, but does not allocate.
 func cookieValue(h http.Header) string {
