@@ -77,9 +77,6 @@ func newGateway(s *settings.Settings, log *slog.Logger) (_ *gateway, err error) 
 			log.Warn("password begins or ends with whitespace, which is part of it", "client", name)
 		}
 	}
-	if s.Sessions && g.clients == nil {
-		log.Info("browsers cannot use sessions: they send a username only after a 407, which requires gateway.clients")
-	}
 	if err := g.loadCertificate(); err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ func runDemo(ctx context.Context, dona string, out io.Writer) (err error) {
 	if err := d.writeList("A", "B", "C"); err != nil {
 		return err
 	}
-	cmd := exec.Command(dona, "pool", "serve", "proxies.txt", "--sessions", "--ban-scope", "site", "--interval", "1s",
+	cmd := exec.Command(dona, "pool", "serve", "proxies.txt", "--interval", "1s",
 		"--listen", "127.0.0.1:0", "--allow-private", "--check-target", pooldemo.Target, "--json")
 	cmd.Dir = dir
 	fmt.Fprintln(out, "   $ dona", strings.Join(cmd.Args[1:], " "))

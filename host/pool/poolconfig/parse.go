@@ -203,6 +203,8 @@ func pluginConfig(v strict.Value) map[string]any {
 }
 
 func (p *parser) routing(v strict.Value, taken map[string]bool) Routing {
+	// Unlike dona pool serve, a pool fails immediately: its clients can try another gateway, and
+	// waiting requests would use up the connections that its other routings need.
 	r := Routing{
 		Enabled: true, Strategy: DefaultStrategy,
 		OnUnavailable: controlplanev1.OnUnavailable_ON_UNAVAILABLE_FAIL, Resolve: controlplanev1.Resolve_RESOLVE_REMOTE,

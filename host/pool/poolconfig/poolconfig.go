@@ -190,7 +190,7 @@ type Stickiness struct {
 // TargetPolicy says where requests may go; deny beats allow.
 type TargetPolicy struct {
 	AllowHosts, DenyHosts []string
-	AllowPorts            []uint32 // empty = 80 and 443
+	AllowPorts            []uint32 // empty = 80 and 443, so that the clients of a shared gateway cannot relay mail or scan ports
 	AllowCIDRs, DenyCIDRs []string
 	AllowPrivate          bool
 }

@@ -33,7 +33,7 @@ func TestRotationSessionsAndAccessLog(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "access.log")
 	g := startGateway(t, startControlPlane(t, content), plaintext+"gateway: {upstreams: {allow: [loopback]}, ejection: {duration: 1h}}\n",
-		"-sessions", "-socks-listen", "127.0.0.1:0", "-access-log", file)
+		"-socks-listen", "127.0.0.1:0", "-access-log", file)
 	proxyUsed := func(gateway *url.URL) string {
 		resp, err := fetch(gateway)
 		if err != nil || resp.status != 200 {

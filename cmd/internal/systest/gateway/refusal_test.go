@@ -58,7 +58,7 @@ func TestSiteRefusesMostExits(t *testing.T) {
 		listen, socks, admin := s.Address(), s.Address(), s.Address()
 		serve := s.Start("serve-"+protocol, []string{"TMPDIR=" + t.TempDir()}, s.Program("dona"), "pool", "serve", s.Write("list.txt", list.String()),
 			"--allow-private", "--check-target", plain, "--listen", listen, "--socks-listen", socks, "--admin-listen", admin,
-			"--ban-status", "403", "--ban-duration", "10m", "--ban-scope", "site", "--sessions", "--proxy-timeout", "2m")
+			"--ban-status", "403", "--ban-duration", "10m", "--proxy-timeout", "2m")
 		serve.WaitForOutput("for them, add --auth")
 		serve.WaitForOutput("ready: ")
 		systest.Until(t, "all proxies", func() bool { return systest.Metric(admin, "proxy_gateway_proxies") == "12" })

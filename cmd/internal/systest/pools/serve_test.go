@@ -89,7 +89,7 @@ func TestPoolServe(t *testing.T) {
 	denied.ExpectExit(1)
 	denied.WaitForOutput("--allow-private")
 
-	p, identity, listen, socks := s.servePool(target, "'my list.txt' --interval 1s --auth al:pw --sessions --socks-listen 127.0.0.1:0 --access-log -")
+	p, identity, listen, socks := s.servePool(target, "'my list.txt' --interval 1s --auth al:pw --socks-listen 127.0.0.1:0 --access-log -")
 	p.WaitForOutput("3 accepted, 1 rejected")
 	p.WaitForOutput("line 2: ")
 	c := s.poolClient("http://al:pw@"+listen, target)

@@ -54,7 +54,6 @@ const gatewayConfig = `
 controlPlane:
   gatewayTLS: {cert: %[1]s/cert.pem, key: %[1]s/key.pem, ca: %[1]s/bundle.pem}
 gateway:
-  banScope: site
   upstreams: {allow: [loopback]}
   clients: [{name: ann, passwordFile: login}, {name: bob, passwordFile: login}]
 `

@@ -272,13 +272,10 @@ func (s *Server) logEjection(o *worker.Outcome) {
 	s.Stats.Ejections.Add(1)
 	ban, scope := o.Verdict == controlplanev1.Outcome_VERDICT_BANNED, "gateway"
 	if ban {
-		scope = s.banScope()
+		scope = s.BanScope
 	}
 	s.Log.Warn("proxy ejected", "proxy", o.ProxyID, "routing", o.Routing, "ban", ban, "duration", o.EjectedFor, "class", o.Class, "status", o.Status,
 		"site", o.TargetHost, "address", s.Address(o.ProxyID), "scope", scope)
-	if ban {
-		s.adviseBanScope()
-	}
 }
 
 // settle ends the attempts and reports them. w is the one that succeeded, or nil.

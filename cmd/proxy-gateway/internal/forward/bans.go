@@ -36,16 +36,6 @@ const (
 	ScopeSite    = "site"
 )
 
-func (s *Server) banScope() string { return cmp.Or(s.BanScope, ScopeRouting) }
-
-func (s *Server) adviseBanScope() {
-	if s.BanScope == "" {
-		s.scopeLogged.Do(func() {
-			s.Log.Warn("this ban applies to every site of the routing; to limit bans to the site that issued them, use --ban-scope site or gateway.banScope")
-		})
-	}
-}
-
 // replacementTTL is how long a client may report the proxy that a replay has replaced.
 var replacementTTL = &controlplanev1.Stickiness{Ttl: durationpb.New(time.Minute)}
 
@@ -239,8 +229,7 @@ func (c *client) reportBan() *refusal {
 	c.proxyID = ids[len(ids)-1]
 	c.reportClientBan(strings.Clone(q.Target.Host()), ids, duration)
 	c.s.Log.Info("client reported a ban", "client", key.client, "routing", routing.Name, "proxy", c.proxyID, "duration", duration,
-		"site", q.Target.Host(), "address", c.s.Address(c.proxyID), "scope", c.s.banScope())
-	c.s.adviseBanScope()
+		"site", q.Target.Host(), "address", c.s.Address(c.proxyID), "scope", c.s.BanScope)
 	why := fmt.Sprintf("this client avoids proxy %s in routing %s for %v", c.proxyID, routing.Name, duration)
 	if site != "" {
 		why += ", only for " + site

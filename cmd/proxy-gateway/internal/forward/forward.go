@@ -137,7 +137,7 @@ type Options struct {
 	Address func(proxyID string) string // for the log; may be nil
 
 	Ejection outlier.Config
-	BanScope string                 // ScopeSite or ScopeRouting; empty = ScopeRouting, with advice in the log
+	BanScope string                 // ScopeSite or ScopeRouting; empty = ScopeSite
 	Sessions bool                   // accept usernames of the form NAME-session-ID
 	Access   func(*accesslog.Entry) // must not block; nil = no access log
 }
@@ -156,7 +156,7 @@ type Server struct {
 
 	serverFirst [1 << 16]atomic.Bool // by target port: its clients wait for the server to speak
 
-	capacityLogged, scopeLogged sync.Once
+	capacityLogged sync.Once
 
 	handoff chan *client // to a spare goroutine
 	spare   atomic.Int32
@@ -173,6 +173,7 @@ type Server struct {
 // New returns a Server.
 func New(o Options) *Server {
 	o.Limits.defaults()
+	o.BanScope = cmp.Or(o.BanScope, ScopeSite)
 	dialer := *o.Dialer
 	dialer.DialAddr, o.Dialer = socket.Dial, &dialer
 	s := &Server{Options: o, queues: map[string]*wait.Queue{}, clients: map[*client]struct{}{}, handoff: make(chan *client)}

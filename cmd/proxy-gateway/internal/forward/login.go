@@ -52,7 +52,7 @@ func (c *client) authenticate(user, password string) (why string) {
 	case clients != nil && (!named || !clients.Check(name, password)):
 		return "invalid client name or password"
 	case clients != nil && !c.s.Sessions:
-		return "session IDs in usernames are disabled; set gateway.sessions"
+		return "session IDs in usernames are disabled by gateway.sessions"
 	case !named || !c.s.Sessions:
 		return ""
 	case session == "" || len(session) > maxSessionID:

@@ -16,7 +16,7 @@ import (
 func getFrom(site string) string { return strings.ReplaceAll(getShop, "shop.example", site) }
 
 func TestBanScopeOfStatuses(t *testing.T) {
-	for scope, otherExits := range map[string]int{"": 1, forward.ScopeRouting: 1, forward.ScopeSite: 8} {
+	for scope, otherExits := range map[string]int{"": 8, forward.ScopeRouting: 1, forward.ScopeSite: 8} {
 		var log bytes.Buffer
 		e := startExits(t, 8, failureModes[0], donav1.Algorithm_ALGORITHM_ROUND_ROBIN, func(o *forward.Options) {
 			o.BanScope, o.Address = scope, func(id string) string { return id + ":8080" }
@@ -36,11 +36,11 @@ func TestBanScopeOfStatuses(t *testing.T) {
 			}
 		}
 		e.Close()
-		if !strings.Contains(log.String(), "site=shop.example address=p03:8080") || strings.Contains(log.String(), "--ban-scope") != (scope == "") {
+		if !strings.Contains(log.String(), "site=shop.example address=p03:8080") {
 			t.Errorf("scope %q: logged %s", scope, &log)
 		}
 		for _, o := range e.outcomes {
-			if o.Verdict == controlplanev1.Outcome_VERDICT_BANNED && o.SiteBan != (scope == forward.ScopeSite) {
+			if o.Verdict == controlplanev1.Outcome_VERDICT_BANNED && o.SiteBan != (scope != forward.ScopeRouting) {
 				t.Errorf("scope %q: reported %+v", scope, o)
 			}
 		}

@@ -35,6 +35,7 @@ type file struct {
 // readFile reads a file, none when it has no name.
 func readFile(name string, dev bool) (*file, error) {
 	f := &file{control: startup.ControlPlane{Key: "gatewayTLS", Kind: "worker"}, drain: defaultDrain}
+	f.Sessions = true
 	err := startup.ReadFile(name, strict.Fields{
 		"controlPlane": f.control.Fields(name),
 		"gateway": func(v strict.Value) {

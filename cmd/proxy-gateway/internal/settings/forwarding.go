@@ -22,7 +22,7 @@ const (
 	disabled    = -1 // where 0 would select the default
 )
 
-// Forwarding holds the optional features of the data path. Zero selects the default.
+// Forwarding holds the optional features of the data path. Zero selects the default, except for Sessions.
 type Forwarding struct {
 	SOCKSListen string
 	AccessLog   string // a file, or "-" for standard output

@@ -13,11 +13,11 @@ import (
 
 func serveCommand(a *cliapp.App) *cobra.Command {
 	var o poolserve.Options
-	var printConfig bool
+	var printConfig, sessions bool
 	cmd := &cobra.Command{
 		Use:   "serve LIST",
 		Short: "Run a health-checked rotating proxy from a list file or URL",
-		Example: `  dona pool serve proxies.txt --check-url https://example.com/ --ban-scope site
+		Example: `  dona pool serve proxies.txt --check-url https://example.com/
   curl -x 127.0.0.1:3128 https://example.com/`,
 		Long: `LIST is a file or an HTTP(S) URL. The list may contain credentials and is reloaded while
 the proxy runs.
@@ -29,9 +29,7 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.List = args[0]
 			o.ConcurrencySet = cmd.Flags().Changed("concurrency")
-			if printConfig && o.BanScope == "" {
-				o.BanScope = "site"
-			}
+			o.NoSessions = !sessions
 			setup, err := poolserve.New(o)
 			switch {
 			case err != nil:
@@ -64,10 +62,10 @@ a temporary store. Progress goes to stderr. To keep secrets out of the process l
 	fl.StringVar(&o.Auth, "auth", "", "USER:PASSWORD that clients must send")
 	fl.BoolVar(&o.Anonymous, "allow-anonymous", false, "accept clients from other machines without --auth")
 	fl.StringArrayVar(&o.Ports, "allow-ports", nil, "target ports and ranges, such as 443,8000-8100 (default all)")
-	fl.BoolVar(&o.Sessions, "sessions", false, "keep each username of the form USER-session-ID on one proxy; browsers also need --auth")
+	fl.BoolVar(&sessions, "sessions", true, "keep each username of the form USER-session-ID on one proxy; browsers also need --auth")
 	fl.StringVar(&o.AccessLog, "access-log", "", "access log file, or - for stdout")
 	fl.StringArrayVar(&o.BanStatuses, "ban-status", nil, "statuses of plain HTTP responses that suspend a proxy, such as 429,403; HTTPS responses are not visible")
-	fl.StringVar(&o.BanScope, "ban-scope", "", "what a ban applies to: site (the target's host name) or routing (every site; the default, except with --print-config)")
+	fl.StringVar(&o.BanScope, "ban-scope", "site", "what a ban applies to: site (the target's host name) or routing (every site)")
 	fl.DurationVar(&o.BanDuration, "ban-duration", 0, "how long a banned proxy is suspended (default: the ejection backoff)")
 	fl.Uint32Var(&o.Capacity, "capacity", 64, "concurrent requests per proxy; further requests wait up to 5s")
 	fl.DurationVar(&o.Interval, "interval", 0, "list reload interval (default 10s for a file, 5m for a URL)")

@@ -28,7 +28,6 @@ const gatewayFile = `controlPlane:
   gatewayTLS: {cert: id-gateway/cert.pem, key: id-gateway/key.pem, ca: id-gateway/bundle.pem}
 gateway:
   listen: %s
-  banScope: site
   upstreams: {allow: [loopback]}
 `
 

@@ -80,9 +80,6 @@ func (s *Setup) Run(ctx context.Context, out Output) error {
 	}
 	r := &runner{Setup: s, dir: dir, spawner: spawn.New(spawn.Environ(os.Environ(), dir)), console: &console{out: out}}
 	r.console.endpoints.Identity, r.console.endpoints.TLS = filepath.Join(dir, "admin"), s.tls
-	if s.sessionsWithoutLogin {
-		r.console.print("note: browsers send a session's username only if the proxy requires a login; for them, add --auth USER:PASSWORD")
-	}
 	defer r.spawner.Close()
 	defer r.spawner.StopAll(stopTimeout)
 	if err = r.serve(ctx); ctx.Err() == nil {

@@ -36,7 +36,7 @@ type Options struct {
 	Piped                                       []byte // the content of List, if it cannot be read again
 
 	Listen, SOCKSListen, AdminListen, Auth, AccessLog string
-	Anonymous, AllowPrivate, Sessions                 bool
+	Anonymous, AllowPrivate, NoSessions               bool
 	TLSCert, TLSKey, BanScope                         string
 	Ports, BanStatuses                                []string
 	BanDuration, ProxyTimeout                         time.Duration
@@ -69,7 +69,6 @@ type Setup struct {
 	secrets               []hostSecret
 	clientPassword        string
 	tls                   bool
-	sessionsWithoutLogin  bool
 	checkInterval         time.Duration
 
 	// For a check without a host.
@@ -115,6 +114,8 @@ func (s *Setup) configurePool(o Options) error {
 	// A URL check includes a handshake, so a separate one runs only on request.
 	check := mapping{"basic": o.CheckURL == "" || o.CheckTarget != "", "probeConfig": probe, "maxInFlight": o.Concurrency, "adaptive": !o.ConcurrencySet}
 	upstream := mapping{"name": upstreamName, "protocol": o.Protocol, "source": source, "capacityPerProxy": o.Capacity, "check": check}
+	// Unlike a pool file, this waits and allows all ports: it has one user, whose client has no other
+	// gateway to try, and it listens on loopback unless that user opens it.
 	routing := withoutZeros(mapping{
 		"name": routingName, "upstreams": []mapping{{"name": upstreamName}}, "onUnavailable": "wait", "strategy": o.Strategy,
 		"targetPolicy": mapping{"allowPrivate": o.AllowPrivate, "allowPorts": items(o.Ports)},
@@ -310,8 +311,10 @@ func (s *Setup) configureGateway(o Options) (err error) {
 			return err
 		}
 	}
-	gateway := withoutZeros(mapping{"listen": o.Listen, "socksListen": o.SOCKSListen, "accessLog": o.AccessLog, "sessions": o.Sessions, "anybody": o.Anonymous})
-	s.sessionsWithoutLogin = o.Sessions && o.Auth == ""
+	gateway := withoutZeros(mapping{"listen": o.Listen, "socksListen": o.SOCKSListen, "accessLog": o.AccessLog, "anybody": o.Anonymous})
+	if o.NoSessions {
+		gateway["sessions"] = false
+	}
 	switch o.BanScope {
 	case "":
 	case "site", "routing":
