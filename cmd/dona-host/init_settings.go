@@ -36,7 +36,7 @@ type initSettings struct {
 }
 
 func (s *initSettings) register(flags *flag.FlagSet) {
-	s.given = map[string]string{"identity-renew-grace": "24h"}
+	s.given = map[string]string{}
 	for _, name := range initValueFlags {
 		flags.Func(name, "", func(v string) error { s.given[name] = v; return nil })
 	}

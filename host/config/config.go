@@ -369,7 +369,7 @@ func Settings() []Setting {
 		{Key: "plugins.attach", Flag: "attach", Default: "",
 			Help: "comma-separated KIND/NAME=SOCKET of plugins started with --attach, such as in a debugger; requires --dev",
 			set:  attach},
-		{Key: "plugins.idle_timeout", Flag: "plugins-idle-timeout", Default: "0s",
+		{Key: "plugins.idle_timeout", Flag: "plugins-idle-timeout", Default: "1m",
 			Help: "stop the process of a built-in plugin that has had no call for this long; 0s keeps it running",
 			set:  duration(func(c *Config) *time.Duration { return &c.PluginIdleTimeout }, 0, 24*time.Hour)},
 		{Key: "plugins.backoff.min", Flag: "plugins-backoff-min", Default: "250ms",

@@ -23,7 +23,7 @@ func identitySettings() []Setting {
 		{Key: "identity.operator_ttl", Flag: "identity-operator-ttl", Default: "168h",
 			Help: "lifetime of admin SVIDs, at most 2160h",
 			set:  duration(func(c *Config) *time.Duration { return &c.OperatorTTL }, time.Second, 2160*time.Hour)},
-		{Key: "identity.renew_grace", Flag: "identity-renew-grace", Default: "0s",
+		{Key: "identity.renew_grace", Flag: "identity-renew-grace", Default: "24h",
 			Help: "how long after its expiry a workload, worker or checker can renew its SVID, at most 720h; 0s disables this",
 			set:  duration(func(c *Config) *time.Duration { return &c.RenewGrace }, 0, 720*time.Hour)},
 		{Key: "identity.next_ca_cert", Flag: "identity-next-ca-cert", Default: "", path: true,

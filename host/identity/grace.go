@@ -17,7 +17,7 @@ import (
 // possession of its key; the chain is verified here.
 func (i *Issuer) RenewExpired(ctx context.Context, chain []*x509.Certificate, req Request) (*SVID, error) {
 	if i.o.RenewGrace <= 0 {
-		return nil, refusal.New(refusal.Denied, "this host does not renew expired certificates, because identity.renew_grace is not set")
+		return nil, refusal.New(refusal.Denied, "this host does not renew expired certificates, because identity.renew_grace is 0s")
 	}
 	domain, err := spiffeid.TrustDomainFromString(i.o.TrustDomain)
 	if err != nil {

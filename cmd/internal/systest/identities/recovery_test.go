@@ -51,7 +51,7 @@ func TestProgramsRecoverFromExpiry(t *testing.T) {
 	systest.Long(t)
 	s := newShell(t, shortLifetime...)
 	app := systest.Serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("hello")) })
-	s.run("dona-host init h; grep renew_grace h/dona.yaml", 0, "24h")
+	s.run("dona-host init h", 0, "")
 	s.Serve()
 	identities := map[string]string{"web": "--service web", "edge": "--service edge", "agent": "--service api", "worker": "--path prod/worker/w", "checker": "--path prod/checker/c"}
 	for dir, subject := range identities {
@@ -117,7 +117,7 @@ func TestRegisterEnrollsFromATokenFile(t *testing.T) {
 	s.Kill()
 	s.awaitExpiry("web")
 	s.Serve()
-	client.WaitForOutput("identity.renew_grace is not set")
+	client.WaitForOutput("identity.renew_grace is 0s")
 	s.run("token --service web", 0, "")
 	s.awaitValid("web")
 }

@@ -9,11 +9,6 @@ bootstrap: {listen: "0.0.0.0:7601", reach: tls}
 http: {listen: "0.0.0.0:7602"}
 identity:
   sans: {{ concat (list $address (print $address "." .Values.clusterDomain)) (.Values.host.sans | default list) | toJson }}
-  {{- /* An upgrade keeps the installed value, or its absence, because the setting lets expired identities renew. */}}
-  {{- $current := lookup "v1" "ConfigMap" .Release.Namespace (print (include "dodona.name" .) "-host") | dig "data" "dona.yaml" "{}" | fromYaml }}
-  {{- with ternary "24h" (dig "identity" "renew_grace" "" $current) .Release.IsInstall }}
-  renew_grace: {{ . }}
-  {{- end }}
   ca_cert: /etc/dona/ca/tls.crt
   ca_key: /etc/dona/ca/tls.key
   {{- if .Values.keys.nextCASecret }}
