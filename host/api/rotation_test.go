@@ -104,7 +104,7 @@ func TestRotationOverMTLS(t *testing.T) {
 		_, err = s.Recv()
 		return err
 	}
-	client, err := dona.Dial(start, hosts.Addr().String(), dona.WithIdentity(r), dona.WithCaller("web", ""))
+	client, err := dona.Dial(start, hosts.Addr().String(), dona.WithIdentity(r), dona.WithoutCache(), dona.WithCaller("web", ""))
 	fatal(t, err)
 	defer func() { _ = client.Close() }()
 	fatal(t, client.Service("web").Ready(start))

@@ -38,7 +38,7 @@ var phrases = []string{
 	"the rehearsal is no evidence, because it failed",
 	"the pages behind the login were not rehearsed",
 	"the accept list has obsolete entries",
-	"browsers load pages through a proxy without --sticky",
+	"browsers load pages through a proxy that sets no sticky cookie",
 }
 
 // Seeds is how many consecutive seeds it takes for a text to begin with each phrase.

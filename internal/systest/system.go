@@ -80,7 +80,8 @@ func New(t testing.TB, programs string) *System {
 	dir, err := os.MkdirTemp("", "systest") // t.TempDir is too long for Unix sockets
 	Must(t, err)
 	s := &System{t: t, dir: dir, programs: programs, Env: spawn.Environ(os.Environ(), dir), spawner: spawn.New(nil)}
-	s.Env = append(s.Env, "XDG_STATE_HOME="+filepath.Join(dir, "state")) // where dona-host init saves root's signing key
+	s.Env = append(s.Env, "XDG_STATE_HOME="+filepath.Join(dir, "state"))   // where dona-host init saves root's signing key
+	s.Env = append(s.Env, "CACHE_DIRECTORY="+filepath.Join(dir, "caches")) // XDG_CACHE_HOME would also move Go's build cache
 	t.Cleanup(func() {
 		s.spawner.Close()
 		if t.Failed() {

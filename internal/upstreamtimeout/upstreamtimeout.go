@@ -5,7 +5,7 @@ package upstreamtimeout
 import "time"
 
 const (
-	// Initial is set for the services that dona run and dona-kube create. It outlasts common long polls.
+	// Initial applies in dona proxy until a service sets its own. It outlasts common long polls.
 	Initial = time.Minute
 	// Max is the longest valid setting.
 	Max = 24 * time.Hour

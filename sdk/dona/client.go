@@ -10,7 +10,6 @@ import (
 	"github.com/dodona-project/dodona/internal/listenerid"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/dona/decide"
-	"github.com/dodona-project/dodona/sdk/dona/internal/cache"
 	"github.com/dodona-project/dodona/sdk/dona/internal/mtls"
 	"github.com/dodona-project/dodona/sdk/dona/internal/report"
 	"github.com/dodona-project/dodona/sdk/dona/internal/sticky"
@@ -24,8 +23,8 @@ import (
 type Client struct {
 	opts     *options
 	hosts    []*host
-	health   *hosts.Set     // of hosts, by their place
-	cache    *cache.Dir     // nil = nothing on disk
+	health   *hosts.Set // of hosts, by their place
+	cache    diskCache
 	listener *listenerid.ID // nil except in dona proxy
 	reporter *report.Reporter
 	reported int // the host that failed the report under way, or hosts.None; owned by the reporter
@@ -90,10 +89,10 @@ func Dial(ctx context.Context, target string, opts ...Option) (*Client, error) {
 		h.place = len(c.hosts)
 		c.hosts = append(c.hosts, h)
 	}
-	if o.cacheDir != "" {
-		c.cache = &cache.Dir{Path: o.cacheDir}
-	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	if c.cache = newDiskCache(o, addresses); c.cache.isDefault() {
+		c.work.Go(func() { c.cache.followRotation(c.ctx) })
+	}
 	c.reporter = report.New(report.Config{
 		Send:        c.sendReport,
 		Caller:      o.callerService,

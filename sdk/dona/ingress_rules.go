@@ -71,10 +71,12 @@ func (i *Ingress) Problem() error {
 // follow keeps the rules up to date until ctx ends.
 func (i *Ingress) follow(ctx context.Context) {
 	c := i.client
-	i.loadCached()
+	var disk diskStart
+	disk.begin(c, i.loadCached)
 	reconnect := c.newReconnector()
 	for h := c.next(hosts.None); h != nil; {
 		err := i.watch(ctx, h, func(rules []*donav1.Ingress) {
+			disk.cancel()
 			reconnect.applied()
 			c.note(h, nil)
 			i.setProblem(h, i.use(rules))
@@ -84,6 +86,7 @@ func (i *Ingress) follow(ctx context.Context) {
 			return
 		}
 		c.note(h, err)
+		disk.hostFailed(c, h, err)
 		i.setProblem(h, err)
 		if storeProblem(err) {
 			reconnect.retry.Applied()
@@ -166,10 +169,11 @@ func (i *Ingress) cacheScope() string {
 }
 
 func (i *Ingress) loadCached() {
-	if i.client.cache == nil {
+	dir := i.client.cache.dir()
+	if dir == nil {
 		return
 	}
-	rules, err := i.client.cache.LoadIngress(i.cacheScope())
+	rules, err := dir.LoadIngress(i.cacheScope())
 	if err == nil {
 		err = i.use(rules)
 	}
@@ -179,10 +183,11 @@ func (i *Ingress) loadCached() {
 }
 
 func (i *Ingress) saveCached(rules []*donav1.Ingress) {
-	if i.client.cache == nil {
+	dir := i.client.cache.dir()
+	if dir == nil {
 		return
 	}
-	if err := i.client.cache.SaveIngress(i.cacheScope(), rules); err != nil {
+	if err := dir.SaveIngress(i.cacheScope(), rules); err != nil {
 		i.client.opts.log.Warn("could not cache the ingress rules", "error", err)
 	}
 }

@@ -65,15 +65,17 @@ func WithDialer(dial func(ctx context.Context, address string) (net.Conn, error)
 	return func(o *options) { o.dialer, o.private = dial, true }
 }
 
-// WithTrustDomain enables the disk cache in dona/<domain> below $XDG_CACHE_HOME, or else below
+// WithTrustDomain puts the disk cache in dona/<domain> below $XDG_CACHE_HOME, or else below
 // [os.UserCacheDir]. The domain keeps deployments apart; it does not enable mTLS.
 func WithTrustDomain(domain string) Option { return func(o *options) { o.trustDomain = domain } }
 
-// WithCacheDir enables the disk cache in dir, so that the process can start while no host is
-// reachable. It overrides [WithTrustDomain]. Processes of one deployment can share dir.
+// WithCacheDir puts the disk cache in dir, also for a client without an identity. It overrides
+// [WithTrustDomain]. Processes of one deployment can share dir.
 func WithCacheDir(dir string) Option { return func(o *options) { o.cacheDir = dir } }
 
-// WithoutCache disables the disk cache, regardless of other options. It is off by default.
+// WithoutCache disables the disk cache, regardless of other options. By default, a client with
+// [WithIdentity] has a private one in the user's cache directory, so that the process can start
+// while no host is reachable.
 func WithoutCache() Option { return func(o *options) { o.noCache = true } }
 
 // WithCaller sets this process's own service and region, which hosts use for discovery access
@@ -97,8 +99,10 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 // WithStreamGrace closes streams once their variant has been quarantined or without
 // traffic for d, so that callers reconnect to another variant. They do not count as
-// failures. By default streams stay open. gRPC connections also need
-// donagrpc.WithStreams.
+// failures. gRPC connections also need donagrpc.WithStreams.
+//
+// By default streams stay open, unlike in dona proxy: only the application knows whether
+// its code reconnects, or loses a transfer.
 func WithStreamGrace(d time.Duration) Option { return func(o *options) { o.streamGrace = d } }
 
 func newOptions(opts []Option) (*options, error) {
@@ -140,13 +144,10 @@ func newOptions(opts []Option) (*options, error) {
 		if strings.ContainsAny(o.trustDomain, `/\:`) || strings.HasPrefix(o.trustDomain, ".") {
 			return nil, fmt.Errorf("trust domain %q must be a name such as prod.example.org", o.trustDomain)
 		}
-		base := os.Getenv("XDG_CACHE_HOME")
-		if base == "" {
-			var err error
-			if base, err = os.UserCacheDir(); err != nil {
-				o.log.Warn("no cache directory; the snapshot cache is disabled", "error", err)
-				return o, nil
-			}
+		base, err := userCacheDir()
+		if err != nil {
+			o.log.Warn("no cache directory; the snapshot cache is disabled", "error", err)
+			return o, nil
 		}
 		o.cacheDir = filepath.Join(base, "dona", o.trustDomain)
 	}

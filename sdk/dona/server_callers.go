@@ -102,19 +102,21 @@ func (w *callersWatcher) watch(ctx context.Context, h *host, reconnect *reconnec
 func (w *callersWatcher) use(list *donav1.CallerList) {
 	w.gate.Use(list)
 	w.gate.Settle()
-	if w.client.cache == nil {
+	dir := w.client.cache.dir()
+	if dir == nil {
 		return
 	}
-	if err := w.client.cache.SaveCallers(list); err != nil {
+	if err := dir.SaveCallers(list); err != nil {
 		w.client.opts.log.Warn("could not cache the list of callers", "error", err)
 	}
 }
 
 func (w *callersWatcher) loadCached() {
-	if w.client.cache == nil {
+	dir := w.client.cache.dir()
+	if dir == nil {
 		return
 	}
-	list, err := w.client.cache.LoadCallers(w.gate.Service)
+	list, err := dir.LoadCallers(w.gate.Service)
 	if err == nil {
 		w.gate.Use(list)
 	} else if !errors.Is(err, fs.ErrNotExist) {

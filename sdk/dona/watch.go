@@ -31,6 +31,9 @@ type held struct {
 	snapshot *mirror.Snapshot // nil = none
 	program  *decide.Program
 	where    string // a host, or a file
+	// provisional is set for a snapshot from the default cache. Any host's snapshot replaces it,
+	// because the cluster may have been recreated with the same CA.
+	provisional bool
 }
 
 func (h *held) version() uint64 {
@@ -38,6 +41,14 @@ func (h *held) version() uint64 {
 		return 0
 	}
 	return h.snapshot.Version()
+}
+
+// base returns the snapshot on which hosts must build, or nil.
+func (h *held) base() *mirror.Snapshot {
+	if h.provisional {
+		return nil
+	}
+	return h.snapshot
 }
 
 var (
@@ -54,14 +65,15 @@ var (
 
 // watch keeps the snapshot up to date until ctx ends.
 func (s *Service) watch(ctx context.Context) {
-	s.startFromDisk()
-	if s.client.cache != nil {
+	var disk diskStart
+	if s.client.cache.enabled() {
+		disk.begin(s.client, s.startFromDisk)
 		s.client.work.Go(func() { s.keep(ctx) })
 	}
 	reconnect := s.client.newReconnector()
 	full := false
 	for h := s.client.next(hosts.None); h != nil; {
-		err := s.stream(ctx, h, full, func() {
+		err := s.stream(ctx, h, &disk, full, func() {
 			reconnect.applied()
 			s.client.note(h, nil)
 			full = false
@@ -77,7 +89,10 @@ func (s *Service) watch(ctx context.Context) {
 			reconnect.retry.Applied() // the host is up, so keep polling it for the end of the problem
 		}
 		full = errors.Is(err, errFull) || full && !errors.Is(err, errBehind)
+		disk.hostFailed(s.client, h, err)
+		disk.Lock()
 		s.lost(fmt.Errorf("host %s: %w", h.address, err))
+		disk.Unlock()
 		if status.Code(err) == codes.PermissionDenied {
 			s.dropLastResort()
 		}
@@ -89,7 +104,7 @@ func (s *Service) watch(ctx context.Context) {
 
 // stream runs one watch until it ends and calls applied for each frame that was
 // good.
-func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()) error {
+func (s *Service) stream(ctx context.Context, h *host, disk *diskStart, full bool, applied func()) error {
 	api, err := s.client.api(ctx, h)
 	if err != nil {
 		return err
@@ -117,9 +132,12 @@ func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()
 
 		SupportsPreviews: true,
 	}
-	if s.held.version() > 0 && !full {
-		sum := s.held.snapshot.Checksum()
-		req.LastVersion, req.LastChecksum = s.held.version(), sum[:]
+	disk.Lock()
+	have := s.held.base()
+	disk.Unlock()
+	if have != nil && have.Version() > 0 && !full {
+		sum := have.Checksum()
+		req.LastVersion, req.LastChecksum = have.Version(), sum[:]
 	}
 	s.received = nil
 	behind := false
@@ -130,6 +148,7 @@ func (s *Service) stream(ctx context.Context, h *host, full bool, applied func()
 			break
 		}
 		late.Stop()
+		disk.cancel()
 		if cachedOnly(stream) {
 			if frame.GetForm() != donav1.ConfigSnapshot_FORM_UNCHANGED {
 				_, _ = s.take(frame, h) // used only if it is valid and newer
@@ -181,7 +200,7 @@ func (s *Service) reject(version uint64, h *host, err error) {
 // only by something newer.
 func (s *Service) take(f *donav1.ConfigSnapshot, h *host) (used bool, err error) {
 	version := f.GetVersion()
-	have := s.held.snapshot
+	have := s.held.base()
 	if f.GetForm() == donav1.ConfigSnapshot_FORM_UNCHANGED {
 		if have == nil || version != have.Version() || len(f.GetChecksum()) > 0 && !bytes.Equal(f.GetChecksum(), have.Config().GetChecksum()) {
 			return false, fmt.Errorf("%w: version %d is marked unchanged, but the current version is %d", errFull, version, s.held.version())
@@ -290,11 +309,11 @@ const saveEvery = time.Second
 // ends, beside the watch: a slow disk delays no decision.
 func (s *Service) keep(ctx context.Context) {
 	save := func() {
-		next := s.unsaved.Swap(nil)
-		if next == nil {
+		next, dir := s.unsaved.Swap(nil), s.client.cache.dir()
+		if next == nil || dir == nil {
 			return
 		}
-		if err := s.client.cache.Save(next.Config(), time.Now()); err != nil {
+		if err := dir.Save(next.Config(), time.Now()); err != nil {
 			s.client.opts.log.Warn("failed to cache the snapshot on disk", "service", s.name, "error", err)
 		}
 	}
@@ -351,21 +370,22 @@ func (s *Service) open(fresh bool) {
 
 // startFromDisk begins with the snapshot that was kept last, until a host answers.
 func (s *Service) startFromDisk() {
-	if s.client.cache == nil {
+	dir := s.client.cache.dir()
+	if dir == nil {
 		return
 	}
-	switch err := s.load(); {
+	switch err := s.load(dir); {
 	case err == nil:
 		s.tell()
 		s.open(false)
 	case !errors.Is(err, cache.ErrNone):
-		s.changed.Store(&watchStatus{disk: err})
+		s.changed.Store(&watchStatus{disk: err, problem: s.changed.Load().problem})
 		s.client.opts.log.Warn("ignoring the cached snapshot", "service", s.name, "error", err)
 	}
 }
 
-func (s *Service) load() error {
-	kept, err := s.client.cache.Load(s.name)
+func (s *Service) load(dir *cache.Dir) error {
+	kept, err := dir.Load(s.name)
 	if err != nil {
 		return err
 	}
@@ -378,8 +398,8 @@ func (s *Service) load() error {
 		return fmt.Errorf("snapshot file %s: %w", kept.File, err)
 	}
 	s.signer.SetKey(kept.Snapshot.Config().GetCookieKey())
-	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File}
-	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved, graceEnds: time.Now().Add(diskGrace)})
+	s.held = held{snapshot: kept.Snapshot, program: program, where: "file " + kept.File, provisional: s.client.cache.isDefault()}
+	s.changed.Store(&watchStatus{fromDisk: true, staleSince: kept.Saved, graceEnds: time.Now().Add(diskGrace), problem: s.changed.Load().problem})
 	s.calls.Returns.Update(program)
 	s.useStale()
 	return nil

@@ -81,7 +81,7 @@ func (w workload) rolloutWarnings(r *donav1.RolloutStatus) (all []notice) {
 }
 
 func (w workload) stickyAdvice() string {
-	advice := "add --sticky to proxy.args in Dodona's chart, and route all of the site's requests to the proxy's Service"
+	advice := "route all of the site's requests to the proxy's Service"
 	if w.proxies.Enabled {
 		advice += fmt.Sprintf(" instead of setting services.%s.join", w.service)
 	}

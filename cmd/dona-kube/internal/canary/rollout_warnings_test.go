@@ -27,7 +27,7 @@ func TestEveryWarningIsAnEvent(t *testing.T) {
 	}{
 		{donav1.Alert_KIND_ACCEPT_LIST, "the accept list has obsolete entries", "AcceptList"},
 		{donav1.Alert_KIND_LOGIN_NOT_REHEARSED, "the pages behind the login were not rehearsed", "RehearsalIncomplete"},
-		{donav1.Alert_KIND_NOT_STICKY, "browsers load pages through a proxy; add it", "SessionsAtRisk: .*proxy.args.*services.web.join"},
+		{donav1.Alert_KIND_NOT_STICKY, "browsers load pages through a proxy; add it", "SessionsAtRisk: .*to the proxy.s Service.*services.web.join"},
 		{donav1.Alert_KIND_OTHER, "a newer host's warning", "CanaryWarning: a newer host's warning"},
 	} {
 		w, status := build("a:stable:oo b:held:c"), proto.CloneOf(running)

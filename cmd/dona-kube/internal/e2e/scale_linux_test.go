@@ -22,7 +22,7 @@ func BenchmarkPods(b *testing.B) {
 	const changes = 100
 	r := install(b, false)
 	r.create("namespaces/shop/services", r.guide("apiVersion"))
-	client, err := dona.Dial(b.Context(), hostIPs[0]+":7600", dona.WithIdentity(r.admin), dona.WithCaller("bench", "eu"))
+	client, err := dona.Dial(b.Context(), hostIPs[0]+":7600", dona.WithIdentity(r.admin), dona.WithoutCache(), dona.WithCaller("bench", "eu"))
 	r.check(err)
 	defer func() { _ = client.Close() }()
 	watcher := client.Service("checkout")

@@ -17,7 +17,7 @@ const rootExample = `  # See releases, regions, flags, plugins and a proxy pool 
 
   # Release a site. Start a host (the control plane), a proxy and the first version.
   dona-host --dev &
-  dona proxy --listen 127.0.0.1:8080 --service web --sticky --no-via &
+  dona proxy --listen 127.0.0.1:8080 --service web &
   dona run web --variant v1 --rehearse -- python3 -m http.server -b 127.0.0.1 {port} &
 
   # Once v1 serves, release the next version. --rehearse compares its pages before visitors see them.

@@ -40,11 +40,11 @@ func TestCommandsPrintARolloutsWarningOnce(t *testing.T) {
 		_, _ = w.Write([]byte("<html>new</html>"))
 	}))
 	front := s.Address()
-	s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
+	s.start("proxy", "dona proxy --identity id-web --service web --sticky=false --listen %s", front)
 	s.Write("web.yaml", "{service: web, variant: v2, rollout: {gate: compare, steps: [50, 100], step: 1h, evidence_wait: 1m}}")
 	apply := s.start("apply", "dona apply -f web.yaml --wait")
 
-	const warning = "add --sticky"
+	const warning = "sets no sticky cookie"
 	browse := "curl -s -H 'Accept: text/html' -H 'Sec-Fetch-Dest: document' -H 'Sec-Fetch-Mode: navigate' http://" + front
 	s.untilPrinted(warning, browse+" || true; dona rollout status web || true")
 	apply.WaitForOutput(warning)

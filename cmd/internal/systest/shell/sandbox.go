@@ -129,7 +129,8 @@ func (s *Sandbox) Command(script string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(s.Context(), scriptTimeout)
 	s.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "bash", "-ec", script)
-	cmd.Dir, cmd.Env = s.Path(), append(spawn.Environ(os.Environ(), s.Path()), s.Env...)
+	environ := append(spawn.Environ(os.Environ(), s.Path()), "CACHE_DIRECTORY="+s.Path("caches"))
+	cmd.Dir, cmd.Env = s.Path(), append(environ, s.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	return cmd

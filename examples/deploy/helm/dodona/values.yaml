@@ -103,7 +103,7 @@ proxy:
   # believed. Without them, all visitors behind one ingress pod have the same address.
   trustedProxies: []
   # Recommended, because nginx does not compress the response to a request with a Via header:
-  #   args: [--no-via]
+  #   args: [--compress]
   # To keep its calls inside a boundary, add its region to args, such as --region=eu-west.
   # docs/guides/residency.md shows how to take the region from the node's label.
   # The service name in its identity, for sharing rules.
@@ -119,7 +119,6 @@ gateway:
   # The gateway section of its configuration file; requires clients, or anybody: true.
   #   secrets: [crawler]
   #   config:
-  #     banScope: site
   #     clients: [{name: crawler, passwordFile: /etc/dona/secrets/crawler/password}]
   config: {}
   service: {type: ClusterIP, annotations: {}}

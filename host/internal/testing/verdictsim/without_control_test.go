@@ -155,7 +155,7 @@ func TestWarningWithoutStickySessions(t *testing.T) {
 				shown = append(shown, warnings...)
 				return err
 			}))
-			if n := strings.Count(strings.Join(shown, "\n"), "add --sticky"); (n == 2) != notSticky || len(shown) != n {
+			if n := strings.Count(strings.Join(shown, "\n"), "sets no sticky cookie"); (n == 2) != notSticky || len(shown) != n {
 				t.Errorf("without sticky sessions: %t; got %q", notSticky, shown)
 			}
 		})

@@ -45,7 +45,10 @@ const (
 var ErrNone = errors.New("no cached snapshot")
 
 // Dir is a folder of kept snapshots. Safe for concurrent use.
-type Dir struct{ Path string }
+type Dir struct {
+	Path     string
+	LastWins bool // Save replaces a newer version too, which may be from a store that no longer exists
+}
 
 // Kept is a snapshot that was read back.
 type Kept struct {
@@ -177,13 +180,18 @@ func (d *Dir) Save(s *donav1.ConfigSnapshot, now time.Time) error {
 		return fmt.Errorf("cache snapshot: %w", err)
 	}
 	defer lock(d.Path)()
-	if kept, err := d.Load(s.GetService()); err == nil && kept.Snapshot.Version() > s.GetVersion() {
+	if !d.LastWins && d.hasNewer(s) {
 		return nil
 	}
 	if err := d.replace(s.GetService(), b); err != nil {
 		return fmt.Errorf("save snapshot: %w", err)
 	}
 	return nil
+}
+
+func (d *Dir) hasNewer(s *donav1.ConfigSnapshot) bool {
+	kept, err := d.Load(s.GetService())
+	return err == nil && kept.Snapshot.Version() > s.GetVersion()
 }
 
 // replace writes a file atomically.

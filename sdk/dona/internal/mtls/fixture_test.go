@@ -165,7 +165,8 @@ func (w *world) register(service, address string) {
 }
 
 func (w *world) dial(source identity.Source, opts ...dona.Option) *dona.Client {
-	client, err := dona.Dial(w.Context(), w.address, append(opts, dona.WithIdentity(source))...)
+	defaults := []dona.Option{dona.WithIdentity(source), dona.WithCacheDir(w.TempDir())}
+	client, err := dona.Dial(w.Context(), w.address, append(defaults, opts...)...)
 	w.must(err)
 	w.Cleanup(func() { _ = client.Close() })
 	return client

@@ -18,11 +18,11 @@ var nonWorkloadPath = regexp.MustCompile(`^/(admin|host|controller|[^/]+/(worker
 
 // Options configure the SDK client of a long-running command.
 type Options struct {
-	Caller   string // caller service; a workload identity's own service overrides it
-	Region   string // caller region, or empty
-	CacheDir string // empty = no disk cache
-	Enroll   TokenFlags
-	MTLS     bool // call endpoints over mTLS; ignored without an identity, which the command must reject
+	Caller string      // caller service; a workload identity's own service overrides it
+	Region string      // caller region, or empty
+	Cache  dona.Option // nil = no disk cache
+	Enroll TokenFlags
+	MTLS   bool // call endpoints over mTLS; ignored without an identity, which the command must reject
 }
 
 // Workload is the SDK client of a long-running command. It outlives the command's context,
@@ -45,7 +45,10 @@ func Dial(ctx context.Context, a *cliapp.App, o Options, extra ...dona.Option) (
 		return nil, cliapp.Usagef("--timeout must be positive, got %s", a.Timeout)
 	}
 	w := &Workload{Log: a.ServiceLogger()}
-	options := []dona.Option{dona.WithLogger(w.Log), dona.WithCacheDir(o.CacheDir)}
+	if o.Cache == nil {
+		o.Cache = dona.WithoutCache()
+	}
+	options := []dona.Option{dona.WithLogger(w.Log), o.Cache}
 	if w.Identity, err = openIdentity(ctx, a, hosts, o.Enroll, w.Log); err != nil {
 		return nil, err
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/dodona-project/dodona/cmd/dona/internal/sitefile"
 	"github.com/dodona-project/dodona/cmd/internal/certfile"
 	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 	"github.com/dodona-project/dodona/sdk/dona"
 )
 
@@ -33,6 +34,7 @@ type proxyFlags struct {
 	config    proxy.Config
 	acme      autotls.Config
 	automatic bool // the certificates come from an ACME CA
+	cache     dona.Option
 
 	listen, metricsListen, takeover     string
 	redirectListen, accessLog           string
@@ -58,7 +60,7 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&f.caller, "caller", "", "the proxy's own service name, for sharing rules (default: the identity's service, else "+proxyCaller+")")
 	fs.StringVar(&f.region, "region", "", "region that the proxy runs in, for boundaries and sharing rules")
 	fs.StringVar(&f.zone, "zone", "", "zone that the proxy runs in, for strategies such as same-zone (default $DONA_ZONE)")
-	fs.StringVar(&f.cacheDir, "cache-dir", "", "directory for the last routing configuration, to start while no host is reachable")
+	fs.StringVar(&f.cacheDir, "cache-dir", "", "directory for the last routing configuration, to start while no host is reachable; empty = none (default: a private one in the user's cache directory, with --identity)")
 	fs.StringVar(&f.cert, "tls-cert", "", "PEM certificate chain for the listener; reloaded on change")
 	fs.StringVar(&f.key, "tls-key", "", "PEM private key for --tls-cert")
 	fs.StringArrayVar(&f.acme.Domains, "domain", nil, "serve HTTPS for this `NAME` with a certificate from an ACME CA, and accept the CA's terms of service; repeatable")
@@ -71,15 +73,17 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.StringVar(&f.upstreamName, "upstream-server-name", "", "name in endpoint certificates; implies --upstream-tls (default: the service name)")
 	fs.BoolVar(&f.upstreamSPIFFE, "upstream-spiffe", false, "connect to endpoints with mTLS and require the SPIFFE ID of their service")
 	fs.BoolVar(&c.Ingress.HTTP2, "upstream-http2", false, "use HTTP/2 to endpoints for all requests, not only gRPC")
-	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", 15*time.Second, "how long to wait for an endpoint before responding 504; if set, it overrides the service's policy; 0 = no limit")
+	fs.DurationVar(&c.Ingress.Timeout, "upstream-timeout", upstreamtimeout.Initial, "how long to wait for an endpoint before responding 504; if set, it overrides the service's policy; 0 = no limit")
 	fs.DurationVar(&c.Ingress.IdleTimeout, "upstream-idle-timeout", 1500*time.Millisecond, "how long to keep an idle HTTP/1.1 connection to an endpoint; 0 = do not reuse connections")
 	fs.StringSliceVar(&f.failures, "failure-status", nil, "also report these statuses as failures, such as 404, 4xx, 400-403 or NOT_FOUND")
 	fs.StringSliceVar(&f.successes, "success-status", nil, "never report these statuses as failures")
 	fs.BoolVar(&f.outliers, "outlier-ejection", true, "temporarily stop using an endpoint after consecutive failures")
 	fs.DurationVar(&f.streamGrace, "stream-grace", 30*time.Second, "how long streams stay open after their variant is rolled back or removed from the traffic split; 0 = no limit")
-	fs.BoolVar(&c.Compress, "compress", false, "compress text responses with zstd or gzip; recommended for websites")
-	fs.BoolVar(&c.NoVia, "no-via", false, "do not add a Via header to requests; recommended, because it stops nginx from compressing responses")
-	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "set a cookie that keeps a browser's pages and their assets on one variant and replica; use it for websites")
+	// Compression can reveal secrets (BREACH) that the proxy cannot recognize, and it changes ETags.
+	// dona setup turns it on, because it replaces a web server that would compress.
+	fs.BoolVar(&c.Compress, "compress", false, "compress text responses with zstd or gzip")
+	fs.BoolVar(&c.NoVia, "no-via", true, "do not add a Via header to requests, which would stop nginx from compressing responses")
+	fs.BoolVar(&c.Ingress.Sticky, "sticky", false, "keep every client that accepts a cookie on one variant and replica; false = set no cookie (default: keep browsers on one variant while several can serve)")
 	fs.BoolVar(&f.stickyReplica, "sticky-replica", true, "with --sticky, also keep a visitor on one replica of its variant")
 	fs.StringVar(&f.unitHeader, "unit-header", "", "header whose value keeps a user on one variant")
 	fs.StringVar(&f.unitCookie, "unit-cookie", "", "cookie whose value keeps a user on one variant; --unit-header takes precedence")
@@ -90,6 +94,8 @@ func (f *proxyFlags) add(fs *pflag.FlagSet) {
 	fs.Int64Var(&c.MaxBodyBytes, "max-body-bytes", 0, "respond 413 to larger request bodies, except gRPC; 0 = no limit")
 	fs.Int64Var(&c.BufferBytes, "buffer-request-bytes", 0, "read request bodies, except gRPC, completely before calling an endpoint, and respond 413 to larger ones; 0 = stream them")
 	fs.IntVar(&c.MaxConnections, "max-connections", 10_000, "maximum number of open client connections")
+	// Open streams count too, so any default would reject a load that a large machine can serve.
+	// dona setup sets a limit, because its proxy faces the internet on one machine.
 	fs.Int64Var(&c.MaxRequests, "max-requests", 0, "respond 503 while this many requests and streams are in flight; 0 = no limit")
 	fs.DurationVar(&c.ClientTimeout, "client-timeout", time.Minute, "how long a client may stall while sending a request or reading a response")
 	fs.StringVar(&f.metricsListen, "metrics-listen", "", "address for /metrics, /healthz and /readyz")
@@ -112,6 +118,11 @@ func (f *proxyFlags) resolve(fs *pflag.FlagSet, activated bool) (err error) {
 	}
 	f.config.Ingress.ServiceTimeout = !fs.Changed("upstream-timeout")
 	f.config.Ingress.NoReplicaAffinity = !f.stickyReplica
+	f.config.Ingress.StickyBrowsers = !fs.Changed("sticky")
+	f.cache = dona.WithCacheDir(f.cacheDir)
+	if fs.Changed("cache-dir") && f.cacheDir == "" {
+		f.cache = dona.WithoutCache()
+	}
 	if f.config.Ingress.IdleTimeout == 0 {
 		f.config.Ingress.IdleTimeout = -1 // the SDK reads 0 as its default
 	}

@@ -34,7 +34,7 @@ func Command(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "proxy --listen ADDR [--service SERVICE]",
 		Short: "Run a reverse proxy for one service or for the ingress rules",
-		Example: `  dona proxy --listen 127.0.0.1:8080 --service web --sticky --compress --no-via
+		Example: `  dona proxy --listen 127.0.0.1:8080 --service web --compress
   dona proxy --listen :443 --redirect-listen :80 --domain example.com --acme-dir ./acme
   dona proxy --listen :443 --tls-cert cert.pem --tls-key key.pem --identity ./edge`,
 		Long: `The proxy forwards HTTP/1.1, HTTP/2, gRPC and WebSocket traffic. It applies rollouts,
@@ -73,7 +73,7 @@ func runProxy(ctx context.Context, a *cliapp.App, f *proxyFlags) error {
 		options = append(options, dona.WithUnitForwarding())
 	}
 	w, err := workload.Dial(ctx, a, workload.Options{
-		Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, CacheDir: f.cacheDir, Enroll: f.enroll, MTLS: f.upstreamSPIFFE,
+		Caller: cmp.Or(f.caller, proxyCaller), Region: f.region, Cache: f.cache, Enroll: f.enroll, MTLS: f.upstreamSPIFFE,
 	}, options...)
 	if err != nil {
 		return err

@@ -77,7 +77,7 @@ func (s *stage) opening(ctx context.Context) (err error) {
 	if s.options.Plugin {
 		s.story.line(s.story.style.Bold("Dodona plugin demo") + `: a small shop on "dona-host --dev", and a check that only its owners could write.`)
 	} else {
-		s.story.line(s.story.style.Bold("Dodona demo") + `: a small shop behind "dona proxy --sticky", released with "dona run --rehearse".`)
+		s.story.line(s.story.style.Bold("Dodona demo") + `: a small shop behind "dona proxy", released with "dona run --rehearse".`)
 		s.story.line(fmt.Sprintf("No thresholds are set. Only the timing is changed: a rollout has %d steps of %.0f s.", len(steps), stepTime.Seconds()))
 	}
 	if s.ports, err = freePorts(); err != nil {
@@ -99,7 +99,7 @@ func (s *stage) opening(ctx context.Context) (err error) {
 	s.stopWatch = stop
 	s.background.Go(func() { s.seen.watch(watch, s.control) })
 
-	s.proxy, err = s.startDona("proxy", "proxy", "--listen", s.ports.proxy, "--service", service, "--sticky")
+	s.proxy, err = s.startDona("proxy", "proxy", "--listen", s.ports.proxy, "--service", service)
 	if err != nil {
 		return err
 	}

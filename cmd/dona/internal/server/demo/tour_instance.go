@@ -133,7 +133,7 @@ func dialAs(ctx context.Context, c instanceConfig, options ...dona.Option) (clie
 	}
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
 	options = append(options,
-		dona.WithIdentity(source), dona.WithMTLS(), dona.WithUnitForwarding(),
+		dona.WithIdentity(source), dona.WithoutCache(), dona.WithMTLS(), dona.WithUnitForwarding(),
 		dona.WithCaller(c.Service, c.Region), dona.WithZone(c.Region), dona.WithoutCache(),
 		dona.WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", address)

@@ -67,7 +67,7 @@ type edgeClient struct {
 func isolate(environ []string, dir string) []string {
 	kept := slices.DeleteFunc(slices.Clone(environ), func(entry string) bool {
 		name, _, _ := strings.Cut(strings.ToUpper(entry), "=")
-		isHome := name == "HOME" || strings.HasPrefix(name, "XDG_")
+		isHome := name == "HOME" || name == "CACHE_DIRECTORY" || strings.HasPrefix(name, "XDG_")
 		return isHome || strings.HasSuffix(name, "_PROXY") || strings.HasPrefix(name, "SPIFFE_")
 	})
 	return append(kept, "HOME="+dir)

@@ -98,6 +98,7 @@ func (t *traffic) send(ctx context.Context, jar http.CookieJar, path string) out
 	if err != nil {
 		return outcome{err: err}
 	}
+	header.Set("User-Agent", "Mozilla/5.0 (dona demo)")
 	request.Header = header
 	client := http.Client{Transport: &t.transport, Jar: jar, Timeout: requestTimeout}
 	response, err := client.Do(request)

@@ -74,6 +74,7 @@ type cluster struct {
 	t               *testing.T
 	GRPC, Bootstrap string
 	operator        string // identity directory; empty without mTLS
+	cache           string // replaces the user's cache directory
 	env             []string
 	stop            func()
 }
@@ -85,7 +86,7 @@ func startCluster(t *testing.T, flags map[string]string) *cluster {
 	maps.Copy(all, flags)
 	settings, err := config.Load("", nil, all)
 	systest.Must(t, err)
-	c := &cluster{t: t}
+	c := &cluster{t: t, cache: t.TempDir()}
 	if all["dev"] == "false" {
 		o, err := host.IssueOperator(t.Context(), settings, host.OperatorRequest{Name: "ann"}, hclog.NewNullLogger())
 		systest.Must(t, err)
@@ -109,6 +110,7 @@ func startCluster(t *testing.T, flags map[string]string) *cluster {
 func (c *cluster) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), asDona+"=1", "DONA_HOST="+c.GRPC, "DONA_BOOTSTRAP="+c.Bootstrap, "DONA_IDENTITY="+c.operator)
+	cmd.Env = append(cmd.Env, "CACHE_DIRECTORY="+c.cache)
 	cmd.Env = append(cmd.Env, c.env...)
 	return cmd
 }
@@ -126,7 +128,7 @@ func (c *cluster) register(service, variant, address string, options ...dona.Opt
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), systest.Patience)
 	defer cancel()
-	client, err := dona.Dial(ctx, c.GRPC, options...)
+	client, err := dona.Dial(ctx, c.GRPC, append(options, dona.WithoutCache())...)
 	systest.Must(c.t, err)
 	c.t.Cleanup(func() { _ = client.Close() })
 	_, err = client.Register(context.Background(), dona.OwnEndpoint{Service: service, ID: variant, Variant: variant, Address: address})

@@ -80,10 +80,10 @@ type protocol struct {
 }
 
 func TestProtocols(t *testing.T) {
-	c, plain := proxyTo(t, application, "--max-body-bytes", "300000")
+	c, plain := proxyTo(t, application, "--no-via=false", "--max-body-bytes", "300000")
 	dir := t.TempDir()
 	config, _ := certificates(t, dir)
-	secure := c.proxy("--service", "web", "--max-body-bytes", "300000", "--tls-cert", dir+"/cert.pem", "--tls-key", dir+"/key.pem")
+	secure := c.proxy("--service", "web", "--no-via=false", "--max-body-bytes", "300000", "--tls-cert", dir+"/cert.pem", "--tls-key", dir+"/key.pem")
 	for _, p := range []protocol{{plain, "http1", "1.1", nil}, {plain, "h2c", "2", nil}, {secure, "https", "1.1", config}, {secure, "h2", "2", config}} {
 		t.Run(p.name, p.testExchanges)
 		if p.via == "1.1" {

@@ -24,7 +24,7 @@ func TestSocketIO(t *testing.T) {
 	}
 	node := systest.Tool(t, "node")
 	c := startCluster(t, nil)
-	flags := []string{"--service", "web", "--sticky", "--no-via"}
+	flags := []string{"--service", "web", "--sticky"}
 	proxies := []*process{c.proxy(flags...), c.proxy(flags...)}
 	addReplica := func() {
 		address := freeAddress(t)

@@ -152,7 +152,8 @@ func TestStickyInChromium(t *testing.T) {
 		lost     int
 	}{
 		{name: "sticky", proxy: s.addProxy("--service", "web", "--sticky"), visitors: visitors},
-		{name: "plain", proxy: s.addProxy("--service", "web"), visitors: 4},
+		{name: "off", proxy: s.addProxy("--service", "web", "--sticky=false"), visitors: 4},
+		{name: "default", proxy: s.addProxy("--service", "web"), visitors: 4},
 	}
 	b := startBrowser(t)
 	const promote = "rollout promote web"
@@ -179,6 +180,7 @@ func TestStickyInChromium(t *testing.T) {
 	}
 	equal(t, "promoted", strings.Contains(string(s.dona("rollout", "status", "web")), "PROMOTED"), true)
 	equal(t, "assets lost with --sticky", runs[0].lost, 0)
-	equal(t, "assets are lost without --sticky", runs[1].lost > 0, true)
+	equal(t, "assets are lost with --sticky=false", runs[1].lost > 0, true)
+	equal(t, "assets lost by default", runs[2].lost, 0)
 	equal(t, "requests with and without Sec-Fetch-Mode", withMetadata.Load() > 0 && without.Load() > 0, true)
 }

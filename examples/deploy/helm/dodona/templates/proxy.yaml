@@ -20,6 +20,7 @@ spec:
             - --host={{ include "dodona.address" . }}:7600
             - --listen=0.0.0.0:8080
             - --metrics-listen=0.0.0.0:9100
+            {{- /* The default cache is in the home directory, which is read-only here. */}}
             - --cache-dir=/tmp/cache
             - --shutdown-delay=5s
             - --timeout=1m
