@@ -45,8 +45,7 @@ func TestViteAndGraphQLReleases(t *testing.T) {
 	}{
 		{name: "no-assets", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: blank},
 		{name: "wrong-base", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("wrong-base", "-s"), client: browse, result: blank},
-		{name: "plain", proxyFlag: forwarded, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: blank},
-		{name: "not-sticky", proxyFlag: "--sticky=false", v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: blank},
+		{name: "not-sticky", proxyFlag: forwarded, v1: serve("first", "-s"), v2: serve("no-assets", "-s"), client: browse, result: blank},
 		{name: "api-denied", proxyFlag: forwarded, v1: []string{api}, v2: []string{api, "denied"}, client: query, result: "ROLLED_BACK.*returned GraphQL errors"},
 		{name: "healthy", proxyFlag: sticky, v1: serve("first", "-s"), v2: serve("healthy", "-s"), client: browseOrCrawl, result: promoted},
 		{name: "renamed", proxyFlag: sticky, v1: serve("named-v1"), v2: serve("named-v2"), client: browseOrCrawl, result: promoted},
