@@ -7,6 +7,7 @@ import (
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
+	"github.com/dodona-project/dodona/host/internal/state/bakes"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
@@ -47,10 +48,11 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	added, found, phase := req.GetDifferences(), differencesOf(r), phaseOf(r.GetState())
 	compares := comparison.Selected(r.GetSpec()) || r.GetSpec().GetRehearse()
 	onlyOwn := len(added) > 0 && len(classify.WithoutOwn(added)) == 0
+	affectsCounts := !onlyOwn && !slices.Equal(added, []string{comparison.Migration})
 	switch {
 	case variant == "", req.GetVariant() == "" && phase == Promoted:
 		return precondition("variant", "is required, because service %s has no release in progress or rolled back", service)
-	case phase.Live() && !compares && !onlyOwn:
+	case phase.Live() && !compares && affectsCounts:
 		return precondition("variant", "is %s, whose rollout does not use the compare gate", limits.Quote(variant))
 	case phase.Live() && r.GetDeferred() != 0:
 		return precondition("variant", "is %s, whose rollback is deferred: try again when it has completed", limits.Quote(variant))
@@ -73,12 +75,28 @@ func (c *Controller) accept(tx store.Tx, actor string, req *donav1.ControlRollou
 	if err := c.o.Audit.Append(tx, service, audit.Entry{Kind: "difference.accept", Actor: actor, Detail: detail}); err != nil {
 		return err
 	}
-	affectsCounts := !onlyOwn && !slices.Equal(added, []string{comparison.Migration})
+	if slices.Contains(added, comparison.Migration) {
+		if err := c.barAfterMigration(tx, service); err != nil {
+			return err
+		}
+	}
 	switch {
 	case phase.Live() && affectsCounts && len(all) > len(accepted): // the counts so far include the difference
 		return c.compareAgain(tx, service, r)
 	case phase == RolledBack && (allowsRetry(all, found) || allowsRetry(all, r.GetAllDifferences())):
 		return c.retryAccepted(tx, actor, service, variant)
+	}
+	return nil
+}
+
+// barAfterMigration keeps requests from the replaced variants. The data stays migrated, whatever
+// becomes of the release that has migrated it.
+func (c *Controller) barAfterMigration(tx store.Tx, service string) error {
+	if err := c.variants.BarReplaced(tx, service, bakes.AfterMigration); err != nil {
+		return err
+	}
+	if plane, ok := c.o.Service.(republisher); ok {
+		return plane.Republish(tx, service)
 	}
 	return nil
 }

@@ -177,6 +177,10 @@ func (r *releases) run(command string) {
 		for _, c := range []string{"up " + arg, "wait 3", "PROMOTE_ALL"} {
 			r.run(c)
 		}
+	case "advance": // likewise, but step by step, so that the replaced variant may still get requests
+		for _, c := range []string{"up " + arg, "wait 3", "PROMOTE_STEP", "PROMOTE_STEP"} {
+			r.run(c)
+		}
 	case "start": // CANARY STABLE
 		r.start(request(func(req *donav1.StartRolloutRequest) { req.CanaryVariant, req.StableVariant, _ = strings.Cut(arg, " ") }))
 	case "switch": // CANARY STABLE
@@ -243,7 +247,7 @@ func TestVariantLifecycle(t *testing.T) {
 	const first, second = "auto on; up v1; ", "auto on; up v1; release v2; "
 	runScripts(t, map[string]string{
 		"the first variant serves": "v1 is UNKNOWN; " + first + "v1 is SERVING PROMOTED; wait 5; audited rollout.start 0",
-		"promotion, standby and retirement": second + `v2 is SERVING PROMOTED; wait 55; v1 is STANDBY PROMOTED; spare v1; wait 10;
+		"promotion, standby and retirement": first + `advance v2; v2 is SERVING PROMOTED; wait 55; v1 is STANDBY PROMOTED; spare v1; wait 10;
 			v1 is RETIRED PROMOTED stop: replaced by v2; spare none; audited rollout.start 1; audited variant.retire 1;
 			down v1; up v1; wait 5; v1 is RETIRED PROMOTED stop; audited rollout.start 1; up v3; wait 3; spare none`,
 		"synced endpoints":        "auto on; sync v1; sync v2; wait 3; v1 is SERVING PROMOTED; v2 is ROLLING_OUT",
@@ -269,7 +273,8 @@ func TestVariantLifecycle(t *testing.T) {
 		"a missing region":      "auto on; up v1@eu; release v2@us; wait 90; v1 is STANDBY PROMOTED: only it has endpoints in eu",
 		"failover":              second + "wait 30; down v2; wait 90; v1 is STANDBY PROMOTED: v2 has no eligible; up v2; wait 25; v1 is STANDBY PROMOTED; wait 10; v1 is RETIRED PROMOTED stop",
 		"host downtime":         second + "wait 30; outage 3600; wait 25; v1 is STANDBY PROMOTED; wait 10; v1 is RETIRED PROMOTED stop",
-		"an earlier standby":    second + "up v3; wait 3; ROLLBACK; v1 is STANDBY PROMOTED; spare v1; wait 60; v1 is RETIRED PROMOTED stop; spare none",
+		"a barred standby":      second + "spare none; down v2; split v2=10000 v1=0; up v2 v3; wait 3; ROLLBACK; v1 is STANDBY PROMOTED; spare none; ROLLBACK_TO v1; v1 is SERVING PROMOTED",
+		"an earlier standby":    first + "advance v2; up v3; wait 3; ROLLBACK; v1 is STANDBY PROMOTED; spare v1; wait 60; v1 is RETIRED PROMOTED stop; spare none",
 		"an abort":              first + "up v2; wait 3; ABORT; wait 3; v2 is HELD ABORTED: takes over; calls v1; v2 is RETIRED ABORTED stop",
 		"back to the standby":   second + "wait 5; ROLLBACK; v1 is SERVING PROMOTED; v2 is QUARANTINED ROLLED_BACK; calls v1; v2 is QUARANTINED ROLLED_BACK stop; wait 90; v1 is SERVING PROMOTED",
 		"back to a retired one": second + "wait 65; down v1; ROLLBACK; v1 is SERVING PROMOTED; v2 is ROLLING_OUT; up v1; wait 310; v2 is QUARANTINED ROLLED_BACK stop",

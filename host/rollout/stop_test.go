@@ -97,9 +97,9 @@ func TestStopsRequireAWorkingSuccessor(t *testing.T) {
 		"one burst":          second + "calls v2; fails v2 100 1; wait 2; alarm none; calls v2; wait 60; v1 is RETIRED PROMOTED stop",
 		"a failing canary":   second + "up v3; wait 3; PAUSE; fails v3 100 1; wait 65; alarm none; v1 is RETIRED PROMOTED stop",
 		"late reports":       second + "wait 59; outage 600; wait 5; fails v2 100 30; v1 is STANDBY PROMOTED: v2 is failing",
-		"a fix during a failover": second + `down v2; up v3; wait 3; v3 is HELD: v2 has no eligible; wait 12; split v3=2500 v1=7500;
+		"a fix during a failover": first + `advance v2; down v2; up v3; wait 3; v3 is HELD: v2 has no eligible; wait 12; split v3=2500 v1=7500;
 			PROMOTE_ALL; wait 65; v1 is RETIRED PROMOTED stop; v2 is RETIRED PROMOTED stop`,
-		"a brief failover": second + "down v2; up v3; wait 3; up v2; wait 3; split v3=2500 v2=7500",
+		"a brief failover": first + "advance v2; down v2; up v3; wait 3; up v2; wait 3; split v3=2500 v2=7500",
 		"weights for an untested variant": second + `release v3; down v2; ROLLBACK; weights v1; wait 3; fails v1 100 90;
 			v3 is HELD SUPERSEDED: v1 is failing; alarm --to v3; ROLLBACK_TO v3; v3 is SERVING PROMOTED`,
 		"forced out":         second + "fails v2 100 5; force v2 v1; fails v2 100 65; v1 is RETIRED PROMOTED stop",
@@ -158,7 +158,7 @@ func TestRollbackToAnEarlierVariant(t *testing.T) {
 		"during a hotfix":       second + "up v3; wait 3; ROLLBACK_TO v1" + back + "; v3 is RETIRED SUPERSEDED stop",
 		"two versions back": second + `release v3; wait 65; down v1; down v2; ROLLBACK_TO v1; wait 30; split v3=10000 v1=0; alarm deferred;
 			up v1; wait 2; split v3=0 v1=10000; calls v1; v3 is QUARANTINED ROLLED_BACK stop; release v4; v4 is SERVING PROMOTED`,
-		"it fails too": second + "release v3; calls v3; ROLLBACK_TO v1; fails v1 100 4; v3 is ROLLING_OUT; split v3=9900 v1=100",
+		"it fails too": second + "advance v3; calls v3; ROLLBACK_TO v1; fails v1 100 4; v3 is ROLLING_OUT; split v3=9900 v1=100",
 		"rejections":   second + "ROLLBACK; unreturnable v2: quarantined; unreturnable typo: not a standby; up v3; wait 3; unreturnable v3: not a standby",
 	})
 }

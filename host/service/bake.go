@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
 	"github.com/dodona-project/dodona/host/internal/domain/calls"
@@ -12,8 +13,8 @@ import (
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// routedWeights returns the weights for a snapshot, which a bake may change, and the history that
-// has the bake.
+// routedWeights returns the weights for a snapshot, which a bake or a barred variant may change, and
+// the history that has those.
 func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights, *statev1.VariantHistory, error) {
 	weights, _, err := p.Weights(tx, service)
 	if err != nil || len(weights.Weights) == 0 {
@@ -26,7 +27,18 @@ func (p *Plane) routedWeights(tx store.ReadTx, service string) (*statev1.Weights
 	if history.Bake != nil || history.BakeRollback != nil || bakes.Seconds(&template, &history) > 0 {
 		bakes.Route(service, weights, history.Bake)
 	}
-	return weights, &history, cmp.Or(templateErr, err)
+	var present []string
+	var presentErr error
+	if slices.ContainsFunc(history.Variants, isBarredIndefinitely) {
+		present, presentErr = p.Variants(tx, service)
+	}
+	bakes.Withdraw(weights, &history, present)
+	return weights, &history, cmp.Or(templateErr, err, presentErr)
+}
+
+// isBarredIndefinitely reports whether a variant is barred, and the host will not retire it.
+func isBarredIndefinitely(v *statev1.VariantRecord) bool {
+	return v.Barred != "" && v.Stage == statev1.VariantRecord_STAGE_UNSPECIFIED
 }
 
 // noteBakeChange starts or stops the sampling that a bake requires, for the next template, which may be nil.

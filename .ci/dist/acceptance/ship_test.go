@@ -237,7 +237,7 @@ func (s *shop) migrate(t *testing.T) {
 	s.rejected(t, s.command(` --before 'x=local; echo "${x} 100%i $MAIL_KEY"; exit 3'`), "| local 100%i [MAIL_KEY]\n", "exited 3", "was not started")
 	s.migrations++
 	for range 2 {
-		s.release(t, "v3", s.typed(t, "Database migrations", 0))
+		s.release(t, "v3", strings.Replace(s.typed(t, "Database migrations", 0), "--before", "--no-fallback --before", 1))
 		running := s.sh(t, "systemctl list-units --plain --no-legend 'web@*'")
 		if strings.Count(running, "\n") != 1 {
 			t.Errorf("after --no-fallback:\n%s", running)

@@ -1661,6 +1661,7 @@ type VariantRecord struct {
 	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                     // of reason, after an abort
 	FailingSymptomName string                   `protobuf:"bytes,23,opt,name=failing_symptom_name,json=failingSymptomName,proto3" json:"failing_symptom_name,omitempty"` // of failing_symptom, such as "slow"; empty = unknown
 	Rates              *FailureRates            `protobuf:"bytes,30,opt,name=rates,proto3" json:"rates,omitempty"`                                                       // a standby; absent = unknown
+	Barred             string                   `protobuf:"bytes,31,opt,name=barred,proto3" json:"barred,omitempty"`                                                     // why a replaced variant gets no request until it has traffic again; empty = it may
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1861,6 +1862,13 @@ func (x *VariantRecord) GetRates() *FailureRates {
 		return x.Rates
 	}
 	return nil
+}
+
+func (x *VariantRecord) GetBarred() string {
+	if x != nil {
+		return x.Barred
+	}
+	return ""
 }
 
 // FailureRates compares a standby's failures before the promotion with those of its successor.
@@ -3006,7 +3014,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bown_gate\x18\n" +
 	" \x01(\bR\aownGate\x12\x18\n" +
 	"\auntried\x18\v \x01(\rR\auntried\x12'\n" +
-	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExampleJ\x04\b\a\x10\b\"\xe4\a\n" +
+	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExampleJ\x04\b\a\x10\b\"\xfc\a\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -3034,7 +3042,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11failures_accepted\x18\x15 \x01(\bR\x10failuresAccepted\x122\n" +
 	"\x05cause\x18\x16 \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\x120\n" +
 	"\x14failing_symptom_name\x18\x17 \x01(\tR\x12failingSymptomName\x12,\n" +
-	"\x05rates\x18\x1e \x01(\v2\x16.state.v1.FailureRatesR\x05rates\"X\n" +
+	"\x05rates\x18\x1e \x01(\v2\x16.state.v1.FailureRatesR\x05rates\x12\x16\n" +
+	"\x06barred\x18\x1f \x01(\tR\x06barred\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +

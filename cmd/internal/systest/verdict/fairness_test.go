@@ -20,7 +20,7 @@ import (
 )
 
 // notes has the flags that dona setup gives a new site.
-var notes = application{"notes", []string{"--bake", "24h", "--inspect", "--rehearse", "--explore", "links"}}
+var notes = application{"notes", []string{"--bake", "24h", "--inspect", "--rehearse", "--explore", "sitemap"}}
 
 // releaseTime is far more than the default steps take.
 const releaseTime = 10 * time.Minute
@@ -146,10 +146,7 @@ func (m *team) someUsersAreRefused() {
 	m.goOn()
 	m.awaitMore("refused saves", &m.failedSaves, 18)
 	for range 5 {
-		m.expect(m.rollout("status"), `POST /save keeps failing on v2.* returned 403 .*users affected: 3|(?s)ROLLED_BACK.*POST /save returned 403`)
-		if m.detail().GetStatus().GetState() == donav1.RolloutStatus_STATE_ROLLED_BACK {
-			return
-		}
+		m.expect(m.rollout("status"), `POST /save keeps failing on v2.* returned 403 .*users affected: 3`)
 		m.awaitMore("more refused saves", &m.failedSaves, 6)
 	}
 }

@@ -184,7 +184,7 @@ func (l *lineup) failedOverTo() string {
 		return l.usableFallback()
 	}
 	standby := l.standbyWeight()
-	if !standby.GetStandby() || l.weights.Proportional || bakes.Migrated(l.Bake) {
+	if !standby.GetStandby() || l.weights.Proportional || l.whyBarred(standby.Variant) != "" {
 		return ""
 	}
 	if l.eligible[l.weights.Weights[0].Variant] > 0 || l.eligible[standby.Variant] == 0 {

@@ -59,13 +59,13 @@ func (m *Manager) startBake(tx store.Tx, r *statev1.Rollout, forced bool) error 
 // protects reports whether a variant is unproven, and has a fallback that can serve.
 func (l *lineup) protects(variant string) bool {
 	unproven := l.Bake.GetSettings().GetVariant() == variant && l.Bake.GetUnproven() != ""
-	return unproven && !l.Bake.Forced && l.usableFallback() != ""
+	return unproven && l.usableFallback() != ""
 }
 
 // usableFallback returns the fallback of the running bake if it can serve, and otherwise "".
 func (l *lineup) usableFallback() string {
 	fallback := l.Bake.GetSettings().GetFallback()
-	if l.eligible[fallback] == 0 || bakes.Migrated(l.Bake) {
+	if l.eligible[fallback] == 0 || l.whyBarred(fallback) != "" {
 		return ""
 	}
 	return fallback
@@ -120,7 +120,10 @@ func (m *Manager) FallbackForRollback(tx store.ReadTx, service string) (string, 
 	if err != nil || !l.promotionStands() || l.onStandby(l.Bake.Replaced) {
 		return "", err
 	}
-	return l.usableFallback(), nil
+	if fallback := l.Bake.Settings.GetFallback(); l.eligible[fallback] > 0 && !bakes.Migrated(l.Bake) {
+		return fallback, nil // even if skipped checks have barred it
+	}
+	return "", nil
 }
 
 func (m *Manager) loadBake(tx store.ReadTx, service string) (*statev1.Bake, error) {
@@ -163,10 +166,10 @@ func (m *Manager) BakeStatus(tx store.ReadTx, service string, r *statev1.Rollout
 	switch {
 	case bakes.Migrated(b):
 		protection = fallback + " gets no requests because of a migration, so a fault only raises an alarm"
+	case bakes.WhyBarred(h, fallback) != "":
+		protection = fallback + " gets no requests because " + bakes.WhyBarred(h, fallback) + ", so a fault only raises an alarm"
 	case endpoints == 0:
 		protection = "its fallback " + fallback + " is not running, so a fault only raises an alarm"
-	case b.Forced:
-		protection += "; an operator promoted " + variant + ", so a fault only raises an alarm"
 	case b.OwnGate:
 		protection += ownGateOnlyWarns
 	case h.GateReplaced:

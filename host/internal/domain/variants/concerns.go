@@ -113,6 +113,8 @@ func (r release) obstacleFor(f judge.Finding) string {
 		return ""
 	case f.IsShape():
 		return "the change may be intended"
+	case r.mayBeSecurityFix(f):
+		return "the refusal may be a security fix"
 	case f.Symptom == classify.Slow:
 		return "load can explain slowness"
 	case r.onlyWarns != "":

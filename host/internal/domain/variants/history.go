@@ -58,7 +58,7 @@ func (h history) index(variant string) int {
 	return slices.IndexFunc(h.Variants, func(v *statev1.VariantRecord) bool { return v.Variant == variant })
 }
 
-// keep cancels whatever is planned for a variant, and its retirement. It adds an unknown one.
+// keep cancels whatever is planned for a variant, its retirement and its bar. It adds an unknown one.
 func (h history) keep(variant string) *statev1.VariantRecord {
 	i := h.index(variant)
 	if i < 0 {
@@ -213,6 +213,9 @@ func (m *Manager) TrackRollout(tx store.Tx, r *statev1.Rollout, end Ending) erro
 		return err
 	}
 	if err := m.startBake(tx, r, end.Forced); err != nil {
+		return err
+	}
+	if err := m.barAfterPromotion(tx, r, end.Forced); err != nil {
 		return err
 	}
 	if err := m.startRecording(tx, r); err != nil {

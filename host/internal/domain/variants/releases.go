@@ -65,10 +65,20 @@ func (r release) mayAct(f judge.Finding) bool {
 	if f.IsShape() && r.phase != inSteps { // callers may rely on the new shape by now
 		return false
 	}
+	if r.mayBeSecurityFix(f) {
+		return false
+	}
 	onlyServerErrors := r.phase == inStandby || r.gateReplaced
 	allowed := !onlyServerErrors || f.Symptom == classify.Failure
 	reachable := r.writes != "" || f.HasReads()
 	return r.reads != "" && allowed && reachable
+}
+
+// mayBeSecurityFix reports whether a promoted variant denies access, which the other one would grant.
+// Any redirect may lead to a login page, whatever its target's name, and callers test all redirects alike.
+func (r release) mayBeSecurityFix(f judge.Finding) bool {
+	deniesAccess := f.Symptom == classify.Denied || f.Symptom == classify.Redirect
+	return deniesAccess && r.phase != inSteps
 }
 
 // releases lists what is being evaluated. A bake or its rollback can overlap with the next rollout.
@@ -156,7 +166,8 @@ func (m *Manager) releaseOnStandby(tx store.ReadTx, l *lineup) ([]release, error
 	accepted, acceptedErr := rollouts.AcceptedIn(tx, promotion)
 	instances, err := m.Records.Instances(tx, l.service, standby)
 	r := release{Release: calls.ReleaseOf(promotion), phase: inStandby, accepted: accepted, predecessor: standby}
-	unsuitable := slices.Contains(accepted, comparison.Migration) || slices.ContainsFunc(instances, l.mayBeAnotherBuild)
+	barred := l.whyBarred(standby)
+	unsuitable := barred != "" || slices.Contains(accepted, comparison.Migration) || slices.ContainsFunc(instances, l.mayBeAnotherBuild)
 	if !l.weights.Proportional { // or a rolling update is replacing the standby
 		r.deadline = units.FromMS(promotion.GetEndedMs()).Add(maxWarnedStandby)
 		if l.promotionStands() && !unsuitable {
@@ -167,7 +178,7 @@ func (m *Manager) releaseOnStandby(tx store.ReadTx, l *lineup) ([]release, error
 	case slices.Contains(accepted, comparison.Migration):
 		r.predecessor, r.onlyWarns = "", afterpromotion.Migrated
 	case r.reads == "":
-		r.onlyWarns = standby + " cannot be tested"
+		r.onlyWarns = cmp.Or(barred, standby+" cannot be tested")
 	}
 	return []release{r}, cmp.Or(acceptedErr, err)
 }
@@ -183,9 +194,9 @@ func (l *lineup) bakingRelease(e *statev1.BakeEvidence) release {
 		r.writes = b.Replaced
 		r.Earlier = slices.Compact([]string{b.Replaced, fallback})
 	}
-	if bakes.Migrated(b) || b.Forced {
+	if barred := l.whyBarred(fallback); barred != "" {
 		r.reads, r.writes = "", ""
-		r.onlyWarns = "the checks were skipped"
+		r.onlyWarns = barred
 	}
 	if bakes.Migrated(b) {
 		r.predecessor, r.onlyWarns = "", afterpromotion.Migrated

@@ -1,5 +1,5 @@
-// Package bakes interprets the bake setting, and applies a running bake to a service's routing.
-// Package variants starts and ends bakes.
+// Package bakes interprets the bake setting, and applies a running bake and the barred variants to a
+// service's routing. Package variants starts and ends bakes, and bars variants.
 package bakes
 
 import (
@@ -46,6 +46,48 @@ func Migrated(b *statev1.Bake) bool {
 	return slices.Contains(b.GetSettings().GetAccepted(), comparison.Migration)
 }
 
+// The reasons for VariantRecord.barred.
+const (
+	AfterMigration     = "a migration was accepted"
+	AfterSkippedChecks = "the checks were skipped"
+)
+
+// WhyBarred returns why a replaced variant must get no request, or "". The bake is consulted
+// because a host of release 0.9.0 records the cause only there.
+func WhyBarred(h *statev1.VariantHistory, variant string) string {
+	for _, v := range h.GetVariants() {
+		if v.Variant == variant && v.Barred != "" {
+			return v.Barred
+		}
+	}
+	b := h.GetBake()
+	isEarlier := variant == b.GetReplaced() || variant == b.GetSettings().GetFallback()
+	switch {
+	case !isEarlier, variant == b.GetSettings().GetVariant():
+		return ""
+	case Migrated(b):
+		return AfterMigration
+	case b.GetForced():
+		return AfterSkippedChecks
+	}
+	return ""
+}
+
+// Withdraw lists the barred variants at 0% without standby, which keeps all requests from them. It
+// adds none that has retired, or that is neither retiring nor present.
+func Withdraw(stored *statev1.Weights, h *statev1.VariantHistory, present []string) {
+	for _, v := range h.GetVariants() {
+		mayRun := v.Stage == statev1.VariantRecord_STAGE_RETIRING || slices.Contains(present, v.Variant)
+		mayServe := mayRun && v.Stage != statev1.VariantRecord_STAGE_RETIRED
+		if v.Barred != "" && mayServe && !lists(stored.Weights, v.Variant) {
+			stored.Weights = append(stored.Weights, &donav1.VariantWeight{Variant: v.Variant})
+		}
+	}
+	for _, w := range stored.Weights {
+		w.Standby = w.Standby && WhyBarred(h, w.Variant) == ""
+	}
+}
+
 // Settings returns what proxies require for second opinions, or nil if they must not get any.
 func Settings(b *statev1.Bake) *donav1.BakeSettings {
 	if Migrated(b) || b.GetForced() || b.GetOwnGate() {
@@ -66,23 +108,14 @@ func Route(service string, stored *statev1.Weights, b *statev1.Bake) {
 		return
 	}
 	inRollout := stored.Weights[0].UnderAnalysis
-	if b != nil {
-		stored.Weights = withFallback(stored.Weights, b)
+	if fallback := b.GetSettings().GetFallback(); b != nil && !lists(stored.Weights, fallback) {
+		stored.Weights = append(stored.Weights, &donav1.VariantWeight{Variant: fallback, Standby: true})
 	}
 	if !inRollout { // the host learns the usual pages from samples
 		stored.Weights[0].VisitorKey = cmp.Or(b.GetRolloutId(), stored.RolloutId, service)
 	}
 }
 
-func withFallback(weights []*donav1.VariantWeight, b *statev1.Bake) []*donav1.VariantWeight {
-	fallback := b.GetSettings().GetFallback()
-	if !slices.ContainsFunc(weights, func(w *donav1.VariantWeight) bool { return w.Variant == fallback }) {
-		weights = append(weights, &donav1.VariantWeight{Variant: fallback, Standby: true})
-	}
-	for _, w := range weights {
-		if Migrated(b) && (w.Variant == fallback || w.Variant == b.Replaced) {
-			w.Standby = false
-		}
-	}
-	return weights
+func lists(weights []*donav1.VariantWeight, variant string) bool {
+	return slices.ContainsFunc(weights, func(w *donav1.VariantWeight) bool { return w.Variant == variant })
 }

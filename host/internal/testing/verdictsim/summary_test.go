@@ -291,9 +291,9 @@ func TestStoppedPredecessorMustBeStarted(t *testing.T) {
 func TestAcceptingARollbackReleasesTheVersionAgain(t *testing.T) {
 	teamSite(t, withBake, func(t *testing.T, s *simulation) {
 		s.awaitPromotion(canary)
-		s.release.respond = breaks("/board", 403, new(atomic.Int64))
-		s.awaitSummary(20*time.Minute, "failed: v2 was rolled back, because GET /board was denied")
-		s.take(acceptIt, "dona rollout accept web --variant v2 --difference 'denied:GET /board'")
+		s.release.respond = breaks("/board", 404, new(atomic.Int64))
+		s.awaitSummary(20*time.Minute, "failed: v2 was rolled back, because GET /board was not found")
+		s.take(acceptIt, "dona rollout accept web --variant v2 --difference 'not-found:GET /board'")
 		if status := s.variant(canary); status.State != donav1.VariantStatus_STATE_ROLLING_OUT {
 			t.Errorf("v2 is %s: %s", status.State, status.Reason)
 		}

@@ -14,17 +14,22 @@ const (
 	allTraffic       = 10_000 // basis points
 )
 
-// declareNoFallback keeps requests from the fallback from the moment of the promotion, even if this
-// command has been interrupted by then.
+// declareNoFallback keeps requests from the old versions from the moment of the promotion, even if this
+// command has been interrupted by then. Their code may not suit what --before has done to the data.
 func (r *release) declareNoFallback() error {
-	if !r.noFallback {
+	reason := noFallbackReason
+	switch {
+	case r.noFallback:
+	case r.before != "" && !r.site.Joined(): // only the first machine controls the rollout
+		reason = "dona ship --before"
+	default:
 		return nil
 	}
 	err := r.control("accept", &donav1.ControlRolloutRequest{
 		Action: donav1.ControlRolloutRequest_ACTION_ACCEPT_DIFFERENCE, Variant: r.name,
-		Differences: []string{comparison.Migration}, Reason: noFallbackReason,
+		Differences: []string{comparison.Migration}, Reason: reason,
 	})
-	if isPremature(err) { // another gate does not bake, so it has no fallback
+	if isPremature(err) { // its rollback is deferred
 		return nil
 	}
 	return err

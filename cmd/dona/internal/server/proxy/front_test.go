@@ -172,7 +172,7 @@ func TestSharedCache(t *testing.T) {
 
 	change("rollout start web --stable v1 --canary v3 --steps 100 --step 1h")
 	equal(t, "cached from a canary with all traffic", cached("/canary.js"), false)
-	change("rollout promote web --all")
+	change("rollout promote web")
 	equal(t, "an open page's script", stable.get(cache, "/next.js", asAsset), "200 v1")
 	equal(t, "a new page's script", cache.get("/next.js"), "200 v3")
 	equal(t, "cached after a promotion", cached("/promoted.js"), true)

@@ -170,7 +170,8 @@ func TestStickyRouting(t *testing.T) {
 	}
 	equal(t, "asset of the canary for a stable visitor", visitorOf(pages, "v1").get(assets, "/a/v2.js", asAsset), "404 ")
 
-	s.change("rollout promote web --all")
+	s.change("rollout promote web")
+	s.change("rollout promote web")
 	for _, kind := range []string{asAsset, "Referer: http://a/", "Origin: http://a"} {
 		equal(t, "open page with "+kind, old.do(assets, http.MethodPost, "/api", kind), "200 v1")
 	}
