@@ -14,9 +14,9 @@ import (
 	"github.com/dodona-project/dodona/builtin/internal/reach"
 	"github.com/dodona-project/dodona/internal/browser"
 	"github.com/dodona-project/dodona/internal/browser/chromium"
-	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/rehearsal"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/settings"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
 	"github.com/dodona-project/dodona/sdk/plugin"
@@ -50,7 +50,7 @@ func (rehearsalAnalysis) Evaluate(ctx context.Context, req *pluginv1.EvaluateReq
 		c, _ := plugin.Config[rehearsalConfig](ctx)
 		o.Secret = c.LoginSecret
 	}
-	if req.GetRehearsal().GetExplore() != explore.Browser || len(req.StableAddresses) == 0 {
+	if !settings.RequiresBrowser(req.GetRehearsal()) || len(req.StableAddresses) == 0 {
 		return rehearsal.Run(ctx, o, req).Reply, nil
 	}
 	reply := rehearseInBrowser(ctx, o, req)

@@ -18,20 +18,25 @@ import (
 // The values of explore.
 const (
 	None    = "none"
+	Sitemap = "sitemap"
 	Links   = "links"
 	Browser = "browser"
 )
 
 // Modes lists the values of explore.
-func Modes() []string { return []string{None, Links, Browser} }
+func Modes() []string { return []string{None, Sitemap, Links, Browser} }
 
-// IsOn reports whether a value of explore follows links.
-func IsOn(mode string) bool { return mode == Links || mode == Browser }
+// IsOn reports whether a value of explore adds pages to a rehearsal.
+func IsOn(mode string) bool { return mode == Sitemap || FollowsLinks(mode) }
+
+// FollowsLinks reports whether a value of explore follows links. No default may have such a value:
+// a link such as /tasks/7/done can change data, and nothing in its URL reliably shows that.
+func FollowsLinks(mode string) bool { return mode == Links || mode == Browser }
 
 // CheckMode validates a value of explore, which may be empty.
 func CheckMode(mode string) error {
 	if mode != "" && !slices.Contains(Modes(), mode) {
-		return fmt.Errorf("must be none, links or browser, got %.40q", mode)
+		return fmt.Errorf("must be none, sitemap, links or browser, got %.40q", mode)
 	}
 	return nil
 }
@@ -88,8 +93,8 @@ func checkForm(r *donav1.StartRolloutRequest) error {
 		return fmt.Errorf("user must be one line of at most %d bytes", maxNameLen)
 	case safepath.Excluded(page.Path, r.RehearseExclude):
 		return errors.New("has a page that rehearse_exclude excludes")
-	case r.Explore != "" && r.Explore != Browser:
-		return errors.New("has a login page, which requires explore: browser")
+	case r.Explore == None, r.Explore == Links:
+		return errors.New("has a login page, which requires explore: browser or sitemap")
 	}
 	return nil
 }

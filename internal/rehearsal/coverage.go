@@ -34,6 +34,7 @@ var remedies = map[cause]remedy{
 	noTime:         {"exclude slow pages with rehearse_exclude", "leave out slow pages with --exclude"},
 	endedEarly:     {"fix or accept the differences", "fix or accept the differences"},
 	excluded:       {"remove the path from rehearse_exclude", "remove the path from --exclude or rehearse_exclude"},
+	onlyLinked:     {"if no link changes data, use explore: links", "if no link changes data, add --explore links or --explore browser"},
 	mayAct:         {"list safe ones in the sitemap or in rehearse_paths", "list safe ones in the sitemap or with --path"},
 	markedNoFollow: {"list safe ones in the sitemap or in rehearse_paths", "list safe ones with --path, or add --ignore-robots if a whole page has it"},
 	disallowed:     {"allow " + fetch.UserAgent + " there", "add --ignore-robots"},

@@ -16,6 +16,7 @@ import (
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
 	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
+	"github.com/dodona-project/dodona/internal/rehearsal/settings"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	pluginv1 "github.com/dodona-project/dodona/proto/plugin/v1"
@@ -27,7 +28,7 @@ const DefaultCrawlTime = time.Minute
 // Options are what a rehearsal gets from the program that runs it. Only Transport is required.
 type Options struct {
 	Transport http.RoundTripper // to the endpoints
-	Browser   browser.Browser   // for explore: browser
+	Browser   browser.Browser   // optional; it opens the pages
 	Public    http.RoundTripper // for the browser's scripts and style sheets from other sites
 	Local     http.RoundTripper // for its reads from other ports of this machine, if stable's pages use any
 	Secret    string            // the password or header value of the login
@@ -134,10 +135,12 @@ func stateOf(req *pluginv1.EvaluateRequest) []byte {
 // newLedger returns the listed and remembered pages, within their scope.
 func newLedger(o Options, req *pluginv1.EvaluateRequest) *ledger {
 	in := req.Rehearsal
-	explores := explore.IsOn(in.Explore)
+	explores := explore.IsOn(in.Explore) || settings.RequiresBrowser(in)
+	followsLinks := explore.FollowsLinks(in.Explore)
+	wholeSite := in.ExplorePages > 0 || o.BothVersions || !followsLinks // only the crawl reads sitemaps
 	s := &scope{
 		options: o, accepted: in.Accepted, warmup: min(time.Duration(in.WarmupSeconds)*time.Second, maxWarmup), began: time.Now(),
-		crawls: explores && (in.ExplorePages > 0 || o.BothVersions),
+		crawls: explores && wholeSite, followsLinks: followsLinks,
 		explorer: &fetch.Explorer{
 			Transport: o.Transport, Browser: o.Browser, Public: o.Public, Local: o.Local, Secret: o.Secret,
 			Explores: explores, KeepLines: o.BothVersions, Static: o.Static,

@@ -15,8 +15,8 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// fields compares JSON. With the inspect setting, a page differs if it has lost a field, or no longer
-// requires credentials. Otherwise those are notes.
+// fields compares JSON. A page differs if it no longer requires credentials. A lost field is a
+// difference with the inspect setting, and otherwise a note.
 type fields struct {
 	*scope
 	ledger   *ledger
@@ -119,23 +119,17 @@ func (f *fields) isExposed(p *page, stable, canary *fetch.View) bool {
 	return hasData && isDenied && !f.isAccepted(p, comparison.Exposed)
 }
 
-const servesAnybody = "returns JSON without credentials"
-
 func (f *fields) lostAuthentication(p *page, canary *fetch.View) *rules.Loss {
-	if !f.inspects() || !f.isExposed(p, p.Reference, canary) {
+	if !f.isExposed(p, p.Reference, canary) {
 		return nil
 	}
-	return &rules.Loss{Symptom: comparison.Exposed, What: servesAnybody, Stable: p.Reference.Describe()}
+	return &rules.Loss{Symptom: comparison.Exposed, What: "returns JSON without credentials", Stable: p.Reference.Describe()}
 }
 
 // isDenialReference reports whether a denial is what to expect of the canary. It is not if stable has
 // banned the rehearsal, and so also denies a page that it has served.
 func (f *fields) isDenialReference(ctx context.Context, p *page, stable, canary *fetch.View) bool {
 	if !f.isExposed(p, stable, canary) || p.Reference != nil && p.Reference.Succeeded() {
-		return false
-	}
-	if !f.inspects() {
-		f.ledger.notePage(p, ordinary, servesAnybody+"; it "+stable.Describe()+" on "+f.stable.Name)
 		return false
 	}
 	return !f.baseline.bansRehearsal(ctx, stable)

@@ -8,6 +8,7 @@ import (
 	"github.com/dodona-project/dodona/internal/classify"
 	"github.com/dodona-project/dodona/internal/rehearsal/discover"
 	"github.com/dodona-project/dodona/internal/rehearsal/fetch"
+	"github.com/dodona-project/dodona/internal/rehearsal/report"
 	"github.com/dodona-project/dodona/internal/rehearsal/rules"
 	"github.com/dodona-project/dodona/internal/safepath"
 	"github.com/dodona-project/dodona/internal/shape"
@@ -45,6 +46,7 @@ const (
 	notLoaded         cause = "did not load in the browser"
 	overLimit         cause = "over the page limit"
 	excluded          cause = "excluded"
+	onlyLinked        cause = report.OnlyLinked
 	mayAct            cause = "the URL suggests an action or has a token"
 	confidential      cause = "linked with a listed query, which may be a key"
 	markedNoFollow    cause = "marked nofollow"

@@ -62,6 +62,9 @@ func hasWrongScheme(w *fetch.View, link *url.URL) bool {
 
 // followable returns the URLs of those of a view's nearLinks that may be requested without a crawl.
 func (m *siteMap) followable(ctx context.Context, p *page, w *fetch.View, names []string) (links []*url.URL) {
+	if !m.followsLinks {
+		return nil
+	}
 	if m.hasNoFollow(w) && p.First && !w.RequiresLogin() {
 		m.ledger.note("the links of %s were not followed, because it has nofollow; list pages in rehearse_paths", m.ledger.nameOf(p))
 	}

@@ -38,8 +38,10 @@ func newRun(o Options, req *pluginv1.EvaluateRequest) *run {
 	b := &baseline{scope: s}
 	m := newSiteMap(l, b, int(cmp.Or(req.Rehearsal.ExplorePages, explore.DefaultPages)))
 	if s.crawls {
-		s.explorer.MayDownload = m.mayDownload
 		s.canary.Originals = fetch.NewOriginals(s.stable, s.onStable)
+	}
+	if s.crawls && s.followsLinks {
+		s.explorer.MayDownload = m.mayDownload
 	}
 	links := &linkTester{scope: s, ledger: l, siteMap: m, tested: map[linkKey]linkResult{}}
 	compares := newComparer(l, links, &fields{scope: s, ledger: l, baseline: b})
@@ -112,7 +114,7 @@ func (r *run) explore(ctx context.Context) {
 	if r.stable.Settings.Login != nil && r.confirmation.mayPass() {
 		r.login.compare(ctx)
 	}
-	if !r.explorer.Explores {
+	if !r.followsLinks {
 		return
 	}
 	for _, budget := range linkBudgets {

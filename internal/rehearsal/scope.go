@@ -15,6 +15,7 @@ type scope struct {
 	stable, canary *fetch.Variant
 	site           *url.URL // its first page
 	crawls         bool     // the user has asked for more than the representative pages
+	followsLinks   bool     // otherwise only a sitemap adds pages
 	accepted       []string
 	warmup         time.Duration
 	began          time.Time

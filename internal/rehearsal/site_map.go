@@ -153,6 +153,8 @@ func (m *siteMap) skipCause(ctx context.Context, link *discover.Link) cause {
 	switch {
 	case safepath.Excluded(link.URL.Path, m.stable.Settings.Exclude):
 		return excluded
+	case !m.followsLinks && !link.InSitemap:
+		return onlyLinked
 	case !link.Public:
 		return confidential
 	case !link.Followable:

@@ -156,5 +156,5 @@ func (s *shop) noStart(t *testing.T) {
 // brokenBrowser installs a program that exists and does not start, like the wrapper of a snap.
 func (s *shop) brokenBrowser(t *testing.T) {
 	s.fails(t, "ln -s /bin/false /usr/local/bin/chromium-headless-shell; dona setup web --browser", "does not start", "on Ubuntu")
-	s.await(t, "--explore links", "systemctl", "cat", "web@.service")
+	s.await(t, "--explore sitemap", "systemctl", "cat", "web@.service")
 }

@@ -30,10 +30,13 @@ func Input(spec *donav1.StartRolloutRequest, pages []*donav1.Page, accepted []st
 	if spec.ExploreLogin != nil {
 		in.Login, in.LoginPaths = spec.ExploreLogin, spec.RehearsePaths
 	}
-	if in.Login.GetPage() != "" {
-		in.Explore = explore.Browser
-	}
 	return in
+}
+
+// RequiresBrowser reports whether a rehearsal cannot run without a browser. A login form requires one,
+// but is no request to follow links.
+func RequiresBrowser(in *pluginv1.Rehearsal) bool {
+	return in.GetExplore() == explore.Browser || in.GetLogin().GetPage() != ""
 }
 
 // CheckPath validates an entry of rehearse_paths.

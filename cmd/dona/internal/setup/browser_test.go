@@ -8,7 +8,7 @@ import (
 func TestBrowser(t *testing.T) {
 	m := newMachine(t)
 	m.setup(site("example.com"), "")
-	m.wantFile(webFlags, "--explore links")
+	m.wantFile(webFlags, "--explore sitemap")
 
 	r := site()
 	r.Explore = "browser"
@@ -31,5 +31,5 @@ func TestBrowserThatDoesNotStart(t *testing.T) {
 	r.Explore = "browser"
 	m.setup(r, "on Ubuntu, install Google Chrome")
 	m.setup(site(), "")
-	m.wantFile(webFlags, "--explore links")
+	m.wantFile(webFlags, "--explore sitemap")
 }

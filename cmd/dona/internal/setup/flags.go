@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	sitesFile = "/etc/dona/setup.sites"
+	exploreFlag = "--explore"
+	sitesFile   = "/etc/dona/setup.sites"
 	// flagsDropIn has variables, which every EnvironmentFile overrides. Users' files therefore win,
 	// whatever has been edited in the unit.
 	flagsDropIn = ".d/05-setup-flags.conf"
@@ -44,8 +45,8 @@ func runFlags(site, first Settings) (flags []flag) {
 	if site.WholeSite {
 		flags = append(flags, flag{"--explore-pages", strconv.Itoa(explore.WholeSitePages)})
 	}
-	if site.Explore != "" {
-		flags = append(flags, flag{"--explore", site.Explore})
+	if site.Explore != "" { // the host keeps the last value, so an omitted flag would leave links on
+		flags = append(flags, flag{exploreFlag, site.Explore})
 	}
 	if site.Health != "" {
 		flags = append(flags, flag{"--health", site.Health})

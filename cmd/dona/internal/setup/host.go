@@ -41,7 +41,7 @@ func (p *Plan) planHost(open bool) error {
 		p.newCluster = true
 		p.add("create a key for signing plugins in "+signingkey.MachineFile, m.createPluginKey)
 		p.addCommand("create a host with mTLS in "+hostDir, as(hostUser, "dona-host", "init", hostDir,
-			"--plugin-public-key", pluginPublicKey, "--identity-renew-grace", renewGrace, "--plugins-idle-timeout", "1m")...)
+			"--plugin-public-key", pluginPublicKey, "--identity-renew-grace", renewGrace)...)
 	}
 	changes, err := p.hostChanges(open)
 	if err != nil {
@@ -82,9 +82,6 @@ func (p *Plan) hostChanges(open bool) (map[string]string, error) {
 	c, err := config.Load(path, nil, nil)
 	if err != nil {
 		return nil, err
-	}
-	if path != "" && c.RenewGrace == 0 {
-		p.warnf("set identity.renew_grace in %s, or identities that expire during an outage do not recover", hostConfig)
 	}
 	changes := map[string]string{}
 	for _, l := range []struct{ key, address, port string }{

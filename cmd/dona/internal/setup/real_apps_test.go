@@ -39,12 +39,9 @@ func TestRealApplicationsHaveTheSettingsOfANewSite(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.setup(site("example.com"), "")
-	_, idleTimeout, _ := strings.Cut(strings.Join(m.commands, "\n"), "--plugins-idle-timeout ")
-	idleTimeout, _, _ = strings.Cut(idleTimeout, "\n")
 	generated := map[string]string{
-		"run":                  m.generalFlags(webFlags, envflags.Run, webEnv, "RUN_ARGS"),
-		"proxy":                m.generalFlags(proxyFlagsFile, envflags.Proxy, proxyEnv, "PROXY_ARGS"),
-		"plugins_idle_timeout": idleTimeout,
+		"run":   m.generalFlags(webFlags, envflags.Run, webEnv, "RUN_ARGS"),
+		"proxy": m.generalFlags(proxyFlagsFile, envflags.Proxy, proxyEnv, "PROXY_ARGS"),
 	}
 	if !maps.Equal(tested, generated) {
 		t.Errorf("update %s, and run make test-apps\nthe file has    %q\nsetup generates %q", file, tested, generated)

@@ -36,6 +36,7 @@ type Plan struct {
 	Steps    []Step
 	Notices  []string // what the request removes, or keeps although it omits it; shown before the steps
 	Warnings []string
+	Unmet    bool // a warning reports a setting that does not apply
 
 	machine      *Machine
 	state        *state
@@ -135,6 +136,12 @@ func (p *Plan) add(description string, do func(context.Context) error) {
 
 func (p *Plan) addCommand(description string, command ...string) {
 	p.add(description, func(ctx context.Context) error { return p.machine.do(ctx, command...) })
+}
+
+// unmetf warns about a setting that the user's own files keep from applying.
+func (p *Plan) unmetf(format string, args ...any) {
+	p.Unmet = true
+	p.warnf(format, args...)
 }
 
 func (p *Plan) warnf(format string, args ...any) {

@@ -155,11 +155,14 @@ func (r Request) resolveSite(s Settings, isFirst bool) Settings {
 	}
 	s.Service, s.Removed, s.Health = r.Service, false, updated(s.Health, r.Health)
 	if isNew && !s.Joined() {
-		s.Explore = explore.Links
+		s.Explore = explore.Sitemap
 		s.ShortLastDrain = true
 		s.Bake = true
 		s.WholeSite = true
 		s.Inspect = true
+	}
+	if s.Explore == explore.Links { // release 0.9.0 generated it; a user's own is in RUN_ARGS or a service file
+		s.Explore = explore.Sitemap
 	}
 	s.Explore = cmp.Or(r.Explore, s.Explore)
 	s.Rehearse = s.Rehearse || s.Explore != ""

@@ -89,7 +89,7 @@ func (p *Plan) planFiles(files []file) error {
 		case f.overwrite, digest(current) == generated:
 			p.add(describeUpdate(f.name, f.unit), func(context.Context) error { return p.writeFile(f) })
 		case digest(f.text) != generated || p.machine.exists(f.name+".new"):
-			p.warnf("%s has your edits, so the new settings do not apply; merge %[1]s.new into it, delete that file, and restart the unit", f.name)
+			p.unmetf("%s has your edits, so the new settings do not apply; merge %[1]s.new into it, delete that file, and restart the unit", f.name)
 			p.add("keep "+f.name+", and write "+f.name+".new", func(context.Context) error { return p.writeAs(f, f.name+".new") })
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/signingkey"
 )
 
@@ -52,6 +53,15 @@ func (p *Plan) Notes() (notes []string) {
 		note("Releases compare the JSON fields of responses, and the uncaught errors in the application's output. To turn that off, add --inspect=false to RUN_ARGS in %s.", env)
 	default:
 		note("To also compare the JSON fields of responses, and the uncaught errors in the application's output, add --inspect to RUN_ARGS in %s.", env)
+	}
+	dropsLinks := p.saved.find(site.Service).Explore == explore.Links
+	startsSitemap := site.Explore == explore.Sitemap && p.saved.find(site.Service).Explore != explore.Sitemap
+	if startsSitemap && !p.machine.setsFlag(env, "RUN_ARGS", exploreFlag) {
+		verb := "do not"
+		if dropsLinks {
+			verb = "no longer"
+		}
+		note("Rehearsals %s follow links, because a link can change data. If none of yours does, add --explore links to RUN_ARGS in %s.", verb, env)
 	}
 	if site.Engine != "" && p.saved.find(site.Service).Engine == "" {
 		note("The unit of %s has the group docker, which is equivalent to root. Its containers do not; never mount %s or Docker's socket in them.", site.Service, stateDir(site.Service))

@@ -23,7 +23,7 @@ func (m *fakeMachine) wantNoFlag(file, name string) {
 
 func TestNewMachineGetsTheSwitches(t *testing.T) {
 	m := newMachine(t)
-	m.setup(site("example.com"), "").wantNotes(t, "The proxy compresses", "waits 1s", "for up to 24h", "add --inspect=false to")
+	m.setup(site("example.com"), "").wantNotes(t, "The proxy compresses", "waits 1s", "for up to 24h", "add --inspect=false to", "add --explore links to")
 	for _, r := range []Request{removal("web"), otherSite("shop", "shop.example.com")} {
 		m.setup(r, "")
 	}
@@ -37,7 +37,7 @@ func TestNewMachineGetsTheSwitches(t *testing.T) {
 func TestExistingMachineGetsOnlyAdvice(t *testing.T) {
 	m := releasedMachine(t)
 	m.setup(site(), "").wantNotes(t, "add --compress to", "add --last-drain-timeout 1s to", "add --rehearse --bake 24h to", "add --inspect to")
-	m.setup(otherSite("blog", "blog.example.com"), "").wantNotes(t, "add --compress to", "waits 1s", "for up to 24h", "add --inspect=false to")
+	m.setup(otherSite("blog", "blog.example.com"), "").wantNotes(t, "add --compress to", "waits 1s", "for up to 24h", "add --inspect=false to", "do not follow links")
 	m.wantNoFlag(webFlags, "--last-drain-timeout")
 	m.wantNoFlag(webFlags, "--bake")
 	m.wantNoFlag(webFlags, "--inspect")
@@ -49,6 +49,27 @@ func TestExistingMachineGetsOnlyAdvice(t *testing.T) {
 
 	m = releasedMachine(t, "--sticky", "--sticky --compress=false", "--health /up", "--bake 0 --inspect=false --drain-timeout 1m --health /up")
 	m.setup(site(), "").wantNotes(t)
+}
+
+func TestSetupDropsOnlyTheLinksThatItGenerated(t *testing.T) {
+	withGeneratedLinks := func(ownFlags string) *fakeMachine {
+		m := newMachine(t)
+		m.setup(site("example.com"), "")
+		for _, name := range []string{stateFile, webFlags} {
+			m.put(name, strings.ReplaceAll(m.text(name), "sitemap", "links"))
+		}
+		m.put(webEnv, "RUN_ARGS="+ownFlags+"\n")
+		return m
+	}
+	m := withGeneratedLinks("")
+	m.setup(site(), "").wantNotes(t, "no longer follow links")
+	m.wantFile(webFlags, "--explore sitemap --rehearse")
+
+	m = withGeneratedLinks("--explore links")
+	plan := m.setup(site(), "")
+	plan.wantNotes(t)
+	plan.wantWarnings(t)
+	m.wantText(webEnv, "RUN_ARGS=--explore links\n")
 }
 
 func TestNoneClearsASetting(t *testing.T) {
@@ -66,5 +87,9 @@ func TestNoneClearsASetting(t *testing.T) {
 		m.wantNoFlag(file, name)
 	}
 	m.put(webEnv, "RUN_ARGS=--health /mine\n")
-	m.setup(r, "").wantWarnings(t, "--health none does not apply")
+	plan := m.setup(r, "")
+	plan.wantWarnings(t, "--health none does not apply")
+	if !plan.Unmet {
+		t.Error("the command would exit 0")
+	}
 }

@@ -55,7 +55,7 @@ func (p *Plan) planApplicationEnv() error {
 	}
 	setsCommand := len(p.request.Command) > 0 && site.Engine == ""
 	if own, found := f.text.words("COMMAND"); found && setsCommand && !slices.Equal(own, site.Command) {
-		p.warnf("COMMAND in %s overrides the command; delete that line to use the new one", f.name)
+		p.unmetf("COMMAND in %s overrides the command; delete that line to use the new one", f.name)
 	}
 	p.planUserFile(f)
 	return nil
@@ -102,7 +102,8 @@ func (p *Plan) planProxyEnv() error {
 }
 
 func initialProxyEnv(first Settings, withCopy bool) string {
-	// During a restart, new connections wait until the old proxy has closed its streams.
+	// --sticky also keeps a visitor on one replica, for sessions in memory. --max-requests protects a small
+	// machine that faces the internet. During a restart, new connections wait until the old proxy has closed its streams.
 	args := []string{"--service", first.Service, "--sticky", "--no-via", "--max-requests", "10000", "--shutdown-timeout", "5s"}
 	if withCopy {
 		args = append(args, flagWords(proxyFlags(first))...)
@@ -145,7 +146,8 @@ func (f *userFile) replaceValue(name string, old []string, next ...string) {
 func (p *Plan) planUserFile(f *userFile) {
 	_, ignoresDefaults := f.text.words(f.defaults)
 	for _, old := range f.old {
-		if f.inherited && !ignoresDefaults && !slices.Contains(f.next, old) {
+		isCopy := f.inherited && old.name != exploreFlag // which setup has never written there
+		if isCopy && !ignoresDefaults && !slices.Contains(f.next, old) {
 			f.text = f.text.replaceFlag(f.flags, old)
 		}
 	}
@@ -165,7 +167,7 @@ func (p *Plan) warnAboutOverrides(f *userFile, ignoresDefaults bool) {
 	r := p.request
 	for _, requested := range []flag{{"--health", r.Health}, {"--acme-email", r.ACMEEmail}} {
 		if requested.value == none && len(f.text.flagValues(f.flags, requested.name)) > 0 {
-			p.warnf("%s %s does not apply, because %s in %s has that flag; remove it there", requested.name, none, f.flags, f.name)
+			p.unmetf("%s %s does not apply, because %s in %s has that flag; remove it there", requested.name, none, f.flags, f.name)
 		}
 	}
 	for _, generated := range f.next {
@@ -173,10 +175,11 @@ func (p *Plan) warnAboutOverrides(f *userFile, ignoresDefaults bool) {
 		own := f.text.flagValues(f.flags, generated.name)
 		switch {
 		case !requested, generated.value == "", slices.Contains(own, generated.value):
+		case generated.name == exploreFlag && r.Explore == "" && len(own) > 0: // the user has chosen
 		case ignoresDefaults:
-			p.warnf("%s does not apply, because %s sets %s; delete that line, or add the flag to %s", joinFlags([]flag{generated}), f.name, f.defaults, f.flags)
+			p.unmetf("%s does not apply, because %s sets %s; delete that line, or add the flag to %s", joinFlags([]flag{generated}), f.name, f.defaults, f.flags)
 		case len(own) > 0:
-			p.warnf("%s does not apply, because %s in %s has that flag; remove it there", joinFlags([]flag{generated}), f.flags, f.name)
+			p.unmetf("%s does not apply, because %s in %s has that flag; remove it there", joinFlags([]flag{generated}), f.flags, f.name)
 		}
 	}
 }

@@ -91,7 +91,7 @@ func startHostWithWebhook(t *testing.T, pluginSettings string) (*systest.Cluster
 	received := &inbox{}
 	system := systest.New(t, systest.Programs(t))
 	receivers := fmt.Sprintf(`receivers: [{name: team, url: "http://%s", signing_key: %s}]`, systest.Serve(t, received.receive), strings.Repeat("test", 11))
-	settings := fmt.Sprintf("%s\nnotifications: {file: %q}", hostSettings(t, pluginSettings), system.Write("notifications.yaml", receivers))
+	settings := fmt.Sprintf("%s\nnotifications: {file: %q}", hostSettings(pluginSettings), system.Write("notifications.yaml", receivers))
 	return system.StartClusterOn(nil, settings, "host"), received
 }
 

@@ -14,9 +14,8 @@ import (
 // setupSettings are those that dona setup generates for a new site, apart from names, addresses and
 // certificates. A test in the package setup compares them with its output.
 type setupSettings struct {
-	RunFlags           string `json:"run"`
-	ProxyFlags         string `json:"proxy"`
-	PluginsIdleTimeout string `json:"plugins_idle_timeout"`
+	RunFlags   string `json:"run"`
+	ProxyFlags string `json:"proxy"`
 }
 
 func readSetupSettings(t *testing.T) (settings setupSettings) {
@@ -28,9 +27,9 @@ func readSetupSettings(t *testing.T) (settings setupSettings) {
 
 // startHost starts a host with mTLS. pluginSettings has more keys of plugins, in YAML's flow style.
 func startHost(t *testing.T, pluginSettings string) *systest.Cluster {
-	return systest.New(t, systest.Programs(t)).StartClusterOn(nil, hostSettings(t, pluginSettings), "host")
+	return systest.New(t, systest.Programs(t)).StartClusterOn(nil, hostSettings(pluginSettings), "host")
 }
 
-func hostSettings(t *testing.T, pluginSettings string) string {
-	return fmt.Sprintf("plugins: {idle_timeout: %s, %s}", readSetupSettings(t).PluginsIdleTimeout, pluginSettings)
+func hostSettings(pluginSettings string) string {
+	return fmt.Sprintf("plugins: {%s}", pluginSettings)
 }

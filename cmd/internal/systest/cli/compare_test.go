@@ -52,7 +52,7 @@ func TestCompare(t *testing.T) {
 	const noBrowser = "PATH=/nowhere"
 	withBrowser := "PATH=" + os.Getenv("PATH")
 
-	output := compare(withBrowser, 5, "GET /products on new throws Error: ", "--json", "--report", s.Path("report.html"))
+	output := compare(withBrowser, 5, "GET /products on new throws Error: ", "--explore", "browser", "--json", "--report", s.Path("report.html"))
 	var result struct {
 		Result          string
 		Accept, Working []string
@@ -67,7 +67,7 @@ func TestCompare(t *testing.T) {
 		t.Errorf("the report lacks the pictures or the escaped exception:\n%.2000s", text)
 	}
 
-	file := s.Write("web.yaml", "service: web\nrollout:\n  auto: true\n  accept:\n    - "+result.Accept[0])
+	file := s.Write("web.yaml", "service: web\nrollout:\n  auto: true\n  explore: browser\n  accept:\n    - "+result.Accept[0])
 	output = compare(withBrowser, 0, "No difference on 2 pages, compared with a browser.", "-f", file)
 	if !strings.Contains(output, "works     /\naccepted  /products\n") {
 		t.Errorf("the accepted page is not marked:\n%s", output)

@@ -57,12 +57,11 @@ func TestCompareFailsForAShapeOnlyWithInspect(t *testing.T) {
 	differing := []*process{
 		s.start("text", "%s --inspect --report report.html --markdown report.md >report.txt 2>&1", retyped),
 		s.start("json", "%s --inspect --json >report.json", retyped),
-		s.start("public", "%s --inspect >public.txt 2>&1", public),
+		s.start("public", "%s >public.txt 2>&1", public),
 	}
 	const exposed = "returns JSON without credentials"
 	s.sh("%s >listed.txt 2>&1", retyped)
-	s.mustPrint(0, exposed, public)
-	s.mustPrint(0, "No difference", public+" --inspect --accept 'exposed:GET /orders'")
+	s.mustPrint(0, "No difference", public+" --accept 'exposed:GET /orders'")
 	for _, p := range differing {
 		p.expectExit(5)
 	}

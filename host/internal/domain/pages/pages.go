@@ -115,7 +115,7 @@ func RegisteredOrigin(tx store.ReadTx, service string) (string, error) {
 	return site.Scheme + "://" + site.Host, nil
 }
 
-// valid repeats the proxy's checks, so that a rehearsal stays safe with any reporter.
+// valid repeats and extends the proxy's checks, so that a rehearsal stays safe with any reporter.
 func valid(p *donav1.Page) bool {
 	u, err := safepath.ParseURL(p.GetUrl())
 	if err != nil || u.Host == "" || u.RawQuery != "" {
@@ -123,7 +123,7 @@ func valid(p *donav1.Page) bool {
 	}
 	mediaType, _, _ := mime.ParseMediaType(p.MediaType)
 	validHeaders := mediaType == p.MediaType && len(mediaType) <= maxMediaType && safepath.CheckSite(p.CorsOrigin) == nil
-	validPath := safepath.Safe(u.Path, nil) && !classify.IsHidden(u.Path)
+	validPath := safepath.SafeToRemember(u) && !classify.IsHidden(u.Path)
 	return validHeaders && validPath && p.Visits <= limits.CountPerItem
 }
 

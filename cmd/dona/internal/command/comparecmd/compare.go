@@ -61,11 +61,12 @@ func Command(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "compare OLD_URL NEW_URL",
 		Short: "Check whether a new version of a website or API is worse than the old one",
-		Long: `Crawl two versions of a site, and report the broken, removed, added and changed pages. Each version
+		Long: `Compare two versions of a site, and report the broken, removed, added and changed pages. Each version
 is a URL, or a directory of built files. This is the rehearsal of a rollout, but requires no host,
 proxy or setup. Changed text does not fail the command.
 
-It follows each version's links and sitemap, and uses Chromium or Chrome if one is installed. It
+It reads each version's sitemap, and uses Chromium or Chrome if one is installed. Links can change
+data, so it follows them only with --explore links or browser, or between two directories. It
 sends only reads, apart from the login that a service file's explore_login describes. The password
 for that is in DONA_LOGIN_SECRET. For basic authentication, write https://USER:PASSWORD@HOST.
 
@@ -83,13 +84,13 @@ Exit codes: 0 no difference, 5 the versions differ, 11 nothing was compared, 1 n
 	f.StringSliceVar(&o.exclude, "exclude", nil, "paths that are never requested, including those below them")
 	f.StringArrayVar(&o.accepted, "accept", nil, "an intended difference, such as not-found:/old; repeatable")
 	f.StringVar(&o.site, "site", "", "public `URL` that both versions are configured for; sets Host and X-Forwarded-Proto")
-	f.StringVar(&o.explore, "explore", "", "browser, links or none (default: the file's value, or browser if one is installed)")
+	f.StringVar(&o.explore, "explore", "", "browser or links, which follow links, or sitemap or none (default: the file's value, or the sitemap in a browser; browser for two directories)")
 	f.StringVar(&o.program, "browser", "", "`PROGRAM` of Chromium or Chrome (default: the one that is installed)")
 	f.BoolVar(&o.noSandbox, "no-sandbox", false, "run the browser with your rights and without its sandbox, as some containers require")
 	f.StringVar(&o.report, "report", "", "write an HTML `FILE` with screenshots of the pages that differ or have changed")
 	f.StringVar(&o.markdown, "markdown", "", "write the result as a Markdown `FILE`, for a pull request")
 	f.Uint32Var(&o.pages, "pages", 0, "the `number` of pages that links and sitemaps may add (default: the file's value, or 500 if both versions are local, or 40)")
-	cliapp.OptionalBool(f, &o.inspect, "inspect", "also fail if a JSON field is lost or has another type, or if JSON no longer requires credentials")
+	cliapp.OptionalBool(f, &o.inspect, "inspect", "also fail if a JSON field is lost or has another type")
 	f.BoolVar(&o.ignoreRobots, "ignore-robots", false, "ignore robots.txt and the nofollow of whole pages, as a staging site requires")
 	f.StringArrayVar(&o.oldHeaders, "old-header", nil, "`'NAME: VALUE'` to send only to the old version, for a gateway in front of it; repeatable")
 	f.StringArrayVar(&o.newHeaders, "new-header", nil, "`'NAME: VALUE'` to send only to the new version, such as a protected preview; repeatable")
@@ -127,7 +128,10 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	if env.Browser, err = o.startBrowser(ctx, a, in); err != nil {
 		return err
 	}
+	in.Explore = cmp.Or(in.Explore, v.defaultMode())
+	method := in.Explore
 	if env.Browser != nil {
+		method = explore.Browser
 		defer env.Browser.Close()
 		env.Public = fetch.NewPublicTransport()
 	}
@@ -135,7 +139,7 @@ func (o *options) run(ctx context.Context, a *cliapp.App, oldURL, newURL string)
 	if err != nil {
 		return err
 	}
-	r := resultOf(v, in.Explore, found)
+	r := resultOf(v, method, found)
 	if err := r.print(a); err != nil {
 		return err
 	}
@@ -160,10 +164,18 @@ func (o *options) environment(a *cliapp.App, v *versions) rehearsal.Options {
 	return env
 }
 
-// startBrowser completes in.Explore. It returns nil if no browser is required or, by default, available.
+// defaultMode follows links only between directories, in which no request can change data.
+func (v *versions) defaultMode() string {
+	if v.areDirectories() {
+		return explore.Links
+	}
+	return explore.Sitemap
+}
+
+// startBrowser returns nil if no browser is required or, by default, available.
 func (o *options) startBrowser(ctx context.Context, a *cliapp.App, in *pluginv1.Rehearsal) (browser.Browser, error) {
-	required := in.Explore == explore.Browser || o.program != ""
-	if in.Explore = cmp.Or(in.Explore, explore.Browser); in.Explore != explore.Browser {
+	required := settings.RequiresBrowser(in) || o.program != ""
+	if in.Explore != "" && !settings.RequiresBrowser(in) {
 		return nil, nil
 	}
 	started, err := o.launch(ctx)
@@ -178,7 +190,6 @@ func (o *options) startBrowser(ctx context.Context, a *cliapp.App, in *pluginv1.
 		return nil, cliapp.Failf("BROWSER", "%v; %s", err, remedy)
 	}
 	a.Warnf("%v, so the pages' scripts are not run; %s", err, remedy)
-	in.Explore = explore.Links
 	return nil, nil
 }
 

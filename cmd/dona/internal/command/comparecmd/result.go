@@ -110,17 +110,29 @@ func (r *result) hasVerdict() bool { return r.Outcome == same || r.Outcome == di
 
 // skippedPages returns a clause such as "3 pages were skipped", or "".
 func (r *result) skippedPages() string {
-	n := 0
+	var pages, links int
 	for _, gap := range r.Coverage.Skipped {
-		n += gap.Count
+		if gap.Cause == report.OnlyLinked {
+			links += gap.Count
+		} else {
+			pages += gap.Count
+		}
 	}
-	switch n {
-	case 0:
-		return ""
-	case 1:
-		return "1 page was skipped"
+	var clauses []string
+	if pages > 0 {
+		clauses = append(clauses, wasOrWere(pages, "page")+" skipped")
 	}
-	return fmt.Sprintf("%d pages were skipped", n)
+	if links > 0 {
+		clauses = append(clauses, wasOrWere(links, "link")+" not followed")
+	}
+	return strings.Join(clauses, ", and ")
+}
+
+func wasOrWere(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun + " was"
+	}
+	return report.Plural(n, noun) + " were"
 }
 
 func (r *result) countChangedPages() int {

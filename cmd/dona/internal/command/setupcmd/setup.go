@@ -75,7 +75,7 @@ override them. With another SERVICE and --domain, it adds a site behind the same
 	f.StringSliceVar(&o.Domains, "domain", nil, "DNS name to serve on ports 443 and 80; repeatable")
 	f.StringVar(&o.Listen, "listen", "", "serve plain HTTP on this IP:PORT instead, behind another web server")
 	f.StringVar(&o.Health, "health", "", "path of the application that must return 2xx or 3xx, or none (default: TCP connect)")
-	f.BoolVar(&o.browser, "browser", false, "open the pages of each new version in Chromium, which you must install first; with false, only follow links")
+	f.BoolVar(&o.browser, "browser", false, "follow the links of each new version, and open its pages in Chromium, which you must install first; exclude links that change data")
 	f.StringVar(&o.Engine, "engine", "", "docker runs the images that dona ship installs, and none runs directories (default: none)")
 	f.StringVar(&o.Port, "port", "", "HTTP port inside the container, or none (default: the only one that the image exposes)")
 	f.StringArrayVar(&o.Persist, "persist", nil, "`PATH` of a directory in the application that is writable and shared by its versions, or none; repeatable")
@@ -117,7 +117,7 @@ func (o *options) complete(flags *pflag.FlagSet, stdin io.Reader) (err error) {
 	case o.browser:
 		o.Explore = explore.Browser
 	case flags.Changed("browser"):
-		o.Explore = explore.Links
+		o.Explore = explore.Sitemap
 	}
 	for i, text := range o.TrustedProxies {
 		o.TrustedProxies[i] = strings.TrimSpace(text)
@@ -205,6 +205,13 @@ func (o *options) run(ctx context.Context, a *cliapp.App) error {
 	for _, note := range plan.Notes() {
 		a.Note(note)
 	}
+	if err := o.printResult(ctx, a, plan, r); err != nil || !plan.Unmet {
+		return err
+	}
+	return a.FailAfterResultf("SETUP", "all steps are done, but some settings do not apply; see the warnings")
+}
+
+func (o *options) printResult(ctx context.Context, a *cliapp.App, plan *setup.Plan, r result) (err error) {
 	if !o.Invite {
 		return a.PrintResult(r, nextSteps(plan.Settings))
 	}
@@ -259,7 +266,7 @@ To release from CI, run the release commands over SSH. After --advertise, CI can
 The guide is in /usr/share/doc/dodona/docs/guides/website.md.`
 
 const browserText = `
-To open each version's pages in a browser before visitors do, install chromium-headless-shell, and run:
+To follow each version's links in a browser before visitors do, install chromium-headless-shell, and run:
   dona setup %s --browser
 `
 
