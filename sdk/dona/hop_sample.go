@@ -108,7 +108,7 @@ func (a *attempt) describeResponse(s *report.Sample, complete bool) {
 		s.ForeignAsset = h.service.isPageFile(req, kind)
 	case status == http.StatusOK:
 		s.Empty = complete && expectsBody(req) && !a.received.Load()
-		loadsPage := kind.Page && reqkind.IsHTML(a.resp)
+		loadsPage := reqkind.IsNavigation(req) && reqkind.IsHTML(a.resp)
 		s.PageWithoutSticky = loadsPage && h.visit == nil && h.anonymous()
 	case classify.Status(status) == classify.Redirect:
 		var target *url.URL
