@@ -147,6 +147,7 @@ func nextRecord(old *statev1.Rollout, d Decision, counts Counts, wall, now time.
 			r.AnalysisState[i] = state
 			if i == n.Plan.resolved.ComparisonQuery() {
 				r.Difference, r.SharedFault = c.effects.Difference, c.effects.Shared
+				r.SharedFaultEnded = c.effects.SharedEnded
 			}
 		}
 	}

@@ -15,14 +15,15 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 	if a.Compared == 0 {
 		return "no requests were compared with " + stableName + describeUntested(c)
 	}
-	text := fmt.Sprintf("no worse than %s in %s", stableName, plural(a.Compared, "request", "requests"))
+	text := "no worse than " + stableName + " in "
+	if tolerated := describeTolerated(c, stableName); tolerated != "" {
+		text = tolerated + "; compared "
+	}
+	text += plural(a.Compared, "request", "requests")
 	stable := max(meanRate(c.GetAll().GetStable(), classify.Failure), meanRate(c.GetUnidentified().GetStable(), classify.Failure))
 	canary := max(meanRate(c.GetAll().GetCanary(), classify.Failure), meanRate(c.GetUnidentified().GetCanary(), classify.Failure))
 	background := min(stable, canary) // failures that the canary has repaired hide none of its own
 	missed := detectable(a.Compared, background)
-	if c.GetAll().GetCanary().GetRequests() == 0 {
-		missed = max(missed, 100*unidentifiedMargin)
-	}
 	var visitors string
 	if a.Sticky {
 		text += " from " + plural(a.People, "visitor", visitorsUnit)

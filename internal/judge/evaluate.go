@@ -102,6 +102,7 @@ func (x examination) of(h history, highest Level) Finding {
 	f.SomeCallerCannotTest = current.anyFailure(cannotTest)
 	f.NoCallerTests = !slices.ContainsFunc(current.entries, func(e entry) bool { return e.failedWith(s) && !e.is(cannotTest) })
 	f.overdue, f.usedOnOldUntil = all.overdue(), all.usedOnOldUntil()
+	f.endedOnOld = all.endedOnOld()
 
 	witnesses := h.witnesses(current.worstClient(), x.since).controlled()
 	theirRun := witnesses.latestRun(scale)

@@ -62,6 +62,8 @@ type Finding struct {
 	witnessFailed  time.Time // the latest failure of a client other than the one that failed most
 
 	retriesFail, worksOnOld, failsOnOld, anyReturning bool
+
+	endedOnOld bool // see history.endedOnOld
 }
 
 // RouteFailures counts the failures of one route.
@@ -170,6 +172,9 @@ func (f Finding) MayBeLongPoll() bool {
 
 // Continues reports whether another failure is expected. A test can move a retry for as long.
 func (f Finding) Continues(now time.Time) bool {
+	if _, shared := f.Shared(now); shared && f.endedOnOld {
+		return false
+	}
 	quiet := now.Sub(f.Latest)
 	return quiet < testPeriod || now.Before(f.overdue) && quiet < time.Hour
 }

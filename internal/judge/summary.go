@@ -2,6 +2,7 @@ package judge
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -14,6 +15,8 @@ const (
 	recentTime = time.Minute
 	// The next failure is overdue after overdueGaps times the longest gap between two.
 	overdueGaps = 3
+	// A shorter time without failures shows nothing, because callers report at different times.
+	minLullSeconds = 5
 	// A scope is in regular use on the old version after regularUses there, and for regularTime after the latest.
 	regularUses = 3
 	regularTime = 5 * time.Minute
@@ -51,6 +54,27 @@ func (h history) endsWithSuccess() bool {
 		}
 	}
 	return false
+}
+
+// endedOnOld reports whether the old version has worked often enough to clear a suspicion, since the latest
+// failure on either version and until another one was overdue. That shows the end of a shared fault
+// while the new version gets few requests or none.
+func (h history) endedOnOld() bool {
+	var failed, gap, worked uint32
+	var successes float64
+	for _, e := range h.entries {
+		switch {
+		case e.symptom == h.symptom:
+			gap = max(gap, e.second-cmp.Or(failed, e.second))
+			failed = e.second
+			successes = 0
+		case e.is(onOld) && e.worked(h.symptom):
+			worked = e.second
+			successes += float64(e.count)
+		}
+	}
+	cleared := math.Pow(1-brokenShare, successes) < clearingChance
+	return cleared && worked >= failed+max(overdueGaps*gap, minLullSeconds)
 }
 
 // usedOnOldUntil is zero unless the scope is in regular use on the old version.

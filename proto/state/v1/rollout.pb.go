@@ -91,8 +91,9 @@ type Rollout struct {
 	SharedFault           bool                     `protobuf:"varint,69,opt,name=shared_fault,json=sharedFault,proto3" json:"shared_fault,omitempty"`                                // compare gate: at the last tick, it waited because stable has the symptom too
 	Cause                 *RolloutCause            `protobuf:"bytes,70,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Only for its summary:
-	LostContent      bool   `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`               // the page that failed the rehearsal shows something else, whatever the name of its symptom
-	CancelledVariant string `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"` // a return to an earlier variant: the canary of the rollout that it has ended
+	LostContent      bool   `protobuf:"varint,71,opt,name=lost_content,json=lostContent,proto3" json:"lost_content,omitempty"`                  // the page that failed the rehearsal shows something else, whatever the name of its symptom
+	CancelledVariant string `protobuf:"bytes,72,opt,name=cancelled_variant,json=cancelledVariant,proto3" json:"cancelled_variant,omitempty"`    // a return to an earlier variant: the canary of the rollout that it has ended
+	SharedFaultEnded bool   `protobuf:"varint,73,opt,name=shared_fault_ended,json=sharedFaultEnded,proto3" json:"shared_fault_ended,omitempty"` // with shared_fault: the symptom has stopped, and it waited to see whether that lasts
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -589,6 +590,13 @@ func (x *Rollout) GetCancelledVariant() string {
 	return ""
 }
 
+func (x *Rollout) GetSharedFaultEnded() bool {
+	if x != nil {
+		return x.SharedFaultEnded
+	}
+	return false
+}
+
 // The facts of Rollout.reason. They are valid only while the checksum matches the reason; otherwise
 // package oldrecords derives them again.
 type RolloutCause struct {
@@ -910,6 +918,7 @@ type StepCounts struct {
 	WarmupEndUnixMs    int64                  `protobuf:"varint,10,opt,name=warmup_end_unix_ms,json=warmupEndUnixMs,proto3" json:"warmup_end_unix_ms,omitempty"`        // wall clock; 0 = no warm-up has started. Carried over from earlier steps.
 	Routes             []*RouteCounts         `protobuf:"bytes,11,rep,name=routes,proto3" json:"routes,omitempty"`                                                      // carried over from earlier steps
 	PagesWithoutSticky bool                   `protobuf:"varint,12,opt,name=pages_without_sticky,json=pagesWithoutSticky,proto3" json:"pages_without_sticky,omitempty"` // see CallSample.page_without_sticky; carried over from earlier steps
+	Endpoints          []*CallerCounts        `protobuf:"bytes,13,rep,name=endpoints,proto3" json:"endpoints,omitempty"`                                                // like callers, with an endpoint's ID as the name; carried over from earlier steps
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1026,6 +1035,13 @@ func (x *StepCounts) GetPagesWithoutSticky() bool {
 		return x.PagesWithoutSticky
 	}
 	return false
+}
+
+func (x *StepCounts) GetEndpoints() []*CallerCounts {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
 }
 
 // The calls of one declared route or gRPC method.
@@ -2073,7 +2089,7 @@ var File_state_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_state_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\x93\x15\n" +
+	"\x16state/v1/rollout.proto\x12\bstate.v1\x1a\x15dona/v1/control.proto\x1a\x18plugin/v1/analysis.proto\x1a\x19state/v1/comparison.proto\"\xc1\x15\n" +
 	"\aRollout\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.dona.v1.StartRolloutRequestR\x04spec\x122\n" +
@@ -2155,7 +2171,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\fshared_fault\x18E \x01(\bR\vsharedFault\x12,\n" +
 	"\x05cause\x18F \x01(\v2\x16.state.v1.RolloutCauseR\x05cause\x12!\n" +
 	"\flost_content\x18G \x01(\bR\vlostContent\x12+\n" +
-	"\x11cancelled_variant\x18H \x01(\tR\x10cancelledVariant\"\x8c\x01\n" +
+	"\x11cancelled_variant\x18H \x01(\tR\x10cancelledVariant\x12,\n" +
+	"\x12shared_fault_ended\x18I \x01(\bR\x10sharedFaultEnded\"\x8c\x01\n" +
 	"\fRolloutCause\x122\n" +
 	"\x05cause\x18\x01 \x01(\x0e2\x1c.dona.v1.RolloutStatus.CauseR\x05cause\x12%\n" +
 	"\x0ebreached_check\x18\x02 \x01(\tR\rbreachedCheck\x12!\n" +
@@ -2177,7 +2194,7 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\breporter\x18\x01 \x01(\tR\breporter\x12\x1f\n" +
 	"\vreceived_ms\x18\x02 \x01(\x03R\n" +
 	"receivedMs\x12(\n" +
-	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xb5\x04\n" +
+	"\x05calls\x18\x03 \x03(\v2\x12.dona.v1.OpenCallsR\x05calls\"\xeb\x04\n" +
 	"\n" +
 	"StepCounts\x12\x1d\n" +
 	"\n" +
@@ -2196,7 +2213,8 @@ const file_state_v1_rollout_proto_rawDesc = "" +
 	"\x12warmup_end_unix_ms\x18\n" +
 	" \x01(\x03R\x0fwarmupEndUnixMs\x12-\n" +
 	"\x06routes\x18\v \x03(\v2\x15.state.v1.RouteCountsR\x06routes\x120\n" +
-	"\x14pages_without_sticky\x18\f \x01(\bR\x12pagesWithoutSticky\"\xb8\x01\n" +
+	"\x14pages_without_sticky\x18\f \x01(\bR\x12pagesWithoutSticky\x124\n" +
+	"\tendpoints\x18\r \x03(\v2\x16.state.v1.CallerCountsR\tendpoints\"\xb8\x01\n" +
 	"\vRouteCounts\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x04step\x18\x02 \x01(\v2\x17.state.v1.VariantCountsR\x04step\x12-\n" +
@@ -2366,26 +2384,27 @@ var file_state_v1_rollout_proto_depIdxs = []int32{
 	13, // 21: state.v1.StepCounts.earlier_stable:type_name -> state.v1.Histogram
 	9,  // 22: state.v1.StepCounts.callers:type_name -> state.v1.CallerCounts
 	7,  // 23: state.v1.StepCounts.routes:type_name -> state.v1.RouteCounts
-	8,  // 24: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
-	8,  // 25: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
-	12, // 26: state.v1.Window.buckets:type_name -> state.v1.Bucket
-	13, // 27: state.v1.Window.earlier:type_name -> state.v1.Histogram
-	11, // 28: state.v1.Window.observations:type_name -> state.v1.Observation
-	13, // 29: state.v1.Bucket.calls:type_name -> state.v1.Histogram
-	15, // 30: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
-	26, // 31: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
-	27, // 32: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
-	17, // 33: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
-	18, // 34: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
-	28, // 35: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
-	19, // 36: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
-	17, // 37: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
-	17, // 38: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	9,  // 24: state.v1.StepCounts.endpoints:type_name -> state.v1.CallerCounts
+	8,  // 25: state.v1.RouteCounts.step:type_name -> state.v1.VariantCounts
+	8,  // 26: state.v1.RouteCounts.total:type_name -> state.v1.VariantCounts
+	12, // 27: state.v1.Window.buckets:type_name -> state.v1.Bucket
+	13, // 28: state.v1.Window.earlier:type_name -> state.v1.Histogram
+	11, // 29: state.v1.Window.observations:type_name -> state.v1.Observation
+	13, // 30: state.v1.Bucket.calls:type_name -> state.v1.Histogram
+	15, // 31: state.v1.QueryRun.result:type_name -> state.v1.QueryResult
+	26, // 32: state.v1.QueryResult.verdict:type_name -> dona.v1.Verdict
+	27, // 33: state.v1.QueryResult.values:type_name -> plugin.v1.ValueRange
+	17, // 34: state.v1.BakeCalls.used:type_name -> state.v1.UsedPage
+	18, // 35: state.v1.BakeCalls.evidence:type_name -> state.v1.BakeEvidence
+	28, // 36: state.v1.BakeEvidence.settings:type_name -> dona.v1.BakeSettings
+	19, // 37: state.v1.BakeEvidence.spec:type_name -> dona.v1.StartRolloutRequest
+	17, // 38: state.v1.BakeEvidence.usual:type_name -> state.v1.UsedPage
+	17, // 39: state.v1.BakeEvidence.unused:type_name -> state.v1.UsedPage
+	40, // [40:40] is the sub-list for method output_type
+	40, // [40:40] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_state_v1_rollout_proto_init() }

@@ -8,13 +8,14 @@ import (
 
 	"github.com/dodona-project/dodona/host/internal/domain/tally"
 	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/text"
 	"github.com/dodona-project/dodona/host/internal/support/units"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// maxCallers is how many callers a step tracks.
+// maxCallers is how many callers a step tracks, and how many endpoints.
 const maxCallers = 16
 
 func countsKey(service string) string { return "svc/" + service + "/counts" }
@@ -44,6 +45,7 @@ func LoadCounts(tx store.ReadTx, service string, r *statev1.Rollout) (*statev1.S
 func carryOver(c, earlier *statev1.StepCounts, p verdict.Plan) {
 	c.EarlierStable = tally.Sum(earlier.EarlierStable, earlier.Stable, earlier.LateStable)
 	c.PagesWithoutSticky = earlier.PagesWithoutSticky
+	c.Endpoints = earlier.Endpoints
 	c.Routes = earlier.Routes
 	for _, r := range c.Routes {
 		r.LogEvidence = verdict.RouteEvidence(r)
@@ -88,7 +90,8 @@ func (b *Batch) addToStep(tx store.Tx, r *statev1.Rollout, counts *statev1.StepC
 			addToRoutes(counts, spec, call, tally.Rate{Bad: h.Errors - before.Bad, Total: n})
 		}
 		if canary {
-			counts.Callers = addCaller(counts.Callers, b.callerCounts(call))
+			counts.Callers = addCaller(counts.Callers, b.callerCounts(call.GetCallerService(), call))
+			counts.Endpoints = addCaller(counts.Endpoints, b.callerCounts(text.Line(call.GetEndpointId()), call))
 		}
 		counts.PagesWithoutSticky = counts.PagesWithoutSticky || call.GetSample().GetPageWithoutSticky()
 		changed = true
@@ -141,12 +144,12 @@ func backdated(call *donav1.CallOutcome, counts *statev1.StepCounts) *donav1.Cal
 	return call
 }
 
-// callerCounts describes one reported call to the canary.
-func (b *Batch) callerCounts(call *donav1.CallOutcome) *statev1.CallerCounts {
+// callerCounts describes one reported call to the canary, under the name of its caller or endpoint.
+func (b *Batch) callerCounts(name string, call *donav1.CallOutcome) *statev1.CallerCounts {
 	var h statev1.Histogram
 	b.count(&h, call)
 	counts := &statev1.CallerCounts{
-		Caller: call.GetCallerService(), Requests: h.Requests, Errors: h.Errors,
+		Caller: name, Requests: h.Requests, Errors: h.Errors,
 		Unanswered: tally.Total(h.Abandoned), SlowestUs: call.GetLatencyUs(),
 	}
 	if call.GetCode() == "timeout" {

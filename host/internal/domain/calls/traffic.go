@@ -21,6 +21,7 @@ func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 		Late:               verdict.Sample{Canary: counts.GetLateCanary(), Stable: counts.GetLateStable()},
 		EarlierStable:      counts.GetEarlierStable(),
 		Callers:            counts.GetCallers(),
+		Endpoints:          counts.GetEndpoints(),
 		Routes:             counts.GetRoutes(),
 		PagesWithoutSticky: counts.GetPagesWithoutSticky(),
 		WarmupLeft:         units.Millis(uint64(max(0, -sinceWarmup))),

@@ -1,13 +1,17 @@
 package summary
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
+	"github.com/dodona-project/dodona/host/internal/support/units"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
-// This file describes a promoted version that crashes repeatedly.
+// This file describes a canary that has crashed, and a promoted version that crashes repeatedly.
 
 const (
 	// crashLead is how long after a crash no other warning takes the headline.
@@ -88,13 +92,66 @@ func crashCount(c *statev1.Concern) string {
 // maxCauseWords leaves room for the evidence of routes.
 const maxCauseWords = 8
 
-func crashEvidence(c *statev1.Concern) *evidence {
-	e := &evidence{Label: "Crashes", Text: c.Variant + ": " + crashCount(c) + ", last at " + clock(c.LatestUnix), OldText: c.Control + ": none"}
-	if c.Detail != "" {
-		e.Text += " (" + firstWords(c.Detail, maxCauseWords) + ")"
+// lastCrash continues a count of crashes. The cause may be empty.
+func lastCrash(unix int64, cause string) string {
+	text := ", last at " + clock(unix)
+	if cause != "" {
+		text += " (" + firstWords(cause, maxCauseWords) + ")"
 	}
+	return text
+}
+
+func crashEvidence(c *statev1.Concern) *evidence {
+	e := &evidence{Label: "Crashes", Text: c.Variant + ": " + crashCount(c) + lastCrash(c.LatestUnix, c.Detail), OldText: c.Control + ": none"}
 	if c.ControlFailed > 0 {
 		e.OldText = c.Control + ": " + times(c.ControlFailed)
 	}
 	return e
+}
+
+// canaryCrashLeads reports whether the canary's latest crash is the likely cause of other warnings. A
+// rollout that waits for a person must still say so.
+func (in *Input) canaryCrashLeads() bool {
+	waitsForPerson := in.Rollout.GetState() == donav1.RolloutStatus_STATE_PAUSED || in.Status.GetAlarm() != ""
+	return !waitsForPerson && in.Now.Sub(units.FromMS(in.CanaryCrash.GetAtMs())) < crashLead
+}
+
+func (in *Input) recentCanaryCrash() *finding {
+	if !in.canaryCrashLeads() {
+		return nil
+	}
+	return in.canaryCrashes()
+}
+
+// earlierCanaryCrash gives way to a hold that has become a warning for another reason.
+func (in *Input) earlierCanaryCrash() *finding {
+	hold := in.held()
+	hasOtherWarning := hold != nil && hold.level == warning
+	if in.canaryCrashLeads() || hasOtherWarning {
+		return nil
+	}
+	return in.canaryCrashes()
+}
+
+// canaryCrashes applies for as long as the crashes count towards a rollback. It has no topic, because
+// that rollback is an event of its own.
+func (in *Input) canaryCrashes() *finding {
+	crashes := in.Rollout.GetCrashes()
+	if !in.inStep() || crashes == 0 {
+		return nil
+	}
+	e := &evidence{Label: "Crashes", Text: in.canary() + ": " + times(crashes)}
+	if latest := in.CanaryCrash; latest != nil {
+		e.Text += lastCrash(latest.AtMs/1000, latest.Detail)
+	}
+	next := "The next crash rolls it back"
+	if left := verdict.PlanOf(in.Rollout.GetSpec()).CrashesToRollback(crashes); left > 1 {
+		next = fmt.Sprintf("It is rolled back after %d more crashes", left)
+	}
+	return &finding{
+		level: warning, variant: in.canary(), attention: true, secondary: true,
+		headline: in.canary() + " has crashed " + times(crashes) + " during its release",
+		evidence: []*evidence{e}, now: []string{in.serving(), next},
+		actions: []*action{in.abort(), in.report(in.canary())},
+	}
 }

@@ -171,14 +171,17 @@ func (in *Input) held() *finding {
 	own := slices.IndexFunc(awaited, func(c *donav1.AnalysisResult) bool {
 		return c.Name != comparison.CheckName && c.Provider != verdict.Provider
 	})
-	symptom, route := splitDifference(in.Status.Difference)
 	switch {
+	case in.Rollout.SharedFault && in.Rollout.SharedFaultEnded:
+		f.level, f.attention = notice, false
+		f.headline = in.canary() + " is on hold, to see whether recent errors return"
+		f.now = append(f.now, "They have stopped, and the release continues by itself unless they return")
 	case in.Rollout.SharedFault:
 		f.level, f.attention = notice, false
 		f.headline = in.canary() + " is on hold, because " + in.stable() + " has a fault too"
 		f.now = append(f.now, "The release continues when that ends, so check what both versions depend on")
 	case in.Status.Difference != "":
-		f.headline = in.canary() + " is on hold, because " + clause(route, verbOf(symptom).present)
+		f.headline = in.canary() + " is on hold, because " + in.suspicion()
 		f.now = append(f.now, "Dodona has no proof yet, and keeps comparing")
 		in.offerWayBack(f, in.stable())
 		f.actions = append(f.actions, in.accept("Accept as intended", in.canary(), in.Status.Difference))
@@ -203,6 +206,18 @@ func (in *Input) held() *finding {
 		f.actions = []*action{in.abort(), in.report(in.canary())}
 	}
 	return f
+}
+
+// suspicion is a clause about the difference that the comparison examines. It is in the past tense if that
+// is a route that has not failed in the last minute.
+func (in *Input) suspicion() string {
+	symptom, route := splitDifference(in.Status.Difference)
+	a := in.assessment()
+	onlyARoute := a.Suspected && a.Concern == comparison.NoConcern && a.Difference == in.Status.Difference
+	if onlyARoute && !a.Failing {
+		return clause(route, verbOf(symptom).past)
+	}
+	return clause(route, verbOf(symptom).present)
 }
 
 const unansweredName = "built-in unanswered calls"
@@ -233,7 +248,6 @@ func (in *Input) describeStart() (donav1.ReleaseSummary_Level, string) {
 // running describes a rollout without a problem.
 func (in *Input) running() *finding {
 	f := &finding{level: ok, variant: in.canary(), now: []string{in.serving()}}
-	symptom, route := splitDifference(in.Status.Difference)
 	switch {
 	case !in.inStep() && in.Rollout.ReadyForTests && len(in.failedAttempts()) > 0:
 		f.level, f.evidence, f.actions = notice, in.failedAttempts(), []*action{in.abort()}
@@ -247,12 +261,13 @@ func (in *Input) running() *finding {
 		f.evidence = in.awaitedEvidence()
 	case in.Status.Difference != "":
 		f.level = notice
-		f.headline = "checking whether " + clause(route, verbOf(symptom).present) + " only on " + in.canary()
+		f.headline = "checking whether " + in.suspicion() + " only on " + in.canary()
 		f.evidence = in.awaitedEvidence()
 		f.now = append(f.now, "This may be chance, so Dodona keeps comparing")
 	default:
 		f.headline = in.canary() + " is being released, with no fault so far"
 		f.evidence = append(in.compared(), in.failedAttempts()...)
+		in.noteTolerated(f, in.canary()+" is being released")
 	}
 	for _, c := range in.Status.Analysis {
 		if c.Advisory && c.Verdict == donav1.Verdict_VERDICT_BREACH {

@@ -127,6 +127,7 @@ func (in *Input) promotion() *finding {
 		state = in.canary() + " was promoted"
 	}
 	f.headline = state + ", after " + duration(units.Millis(uint64(max(0, r.EndedMs-r.CreatedMs))))
+	in.noteTolerated(f, state)
 	switch a := in.assessment(); {
 	case r.Unverified && r.ByOperator:
 		f.level, f.headline = notice, state+", but an operator skipped its checks"
@@ -149,6 +150,19 @@ func (in *Input) promotion() *finding {
 		in.describeFallback(f)
 	}
 	return f
+}
+
+// noteTolerated puts a proven difference below its margin in the headline, after the version's state.
+func (in *Input) noteTolerated(f *finding, state string) {
+	t, found := in.assessment().Tolerated()
+	if !found {
+		return
+	}
+	symptom, route := splitDifference(t.Difference)
+	f.level = notice
+	f.headline = state + ", but " + clause(route, verbOf(symptom).present) + " more often than on " + in.stable()
+	counts := &evidence{Label: "Too few for a rollback", Text: in.canary() + ": " + t.OnCanary, OldText: in.stable() + ": " + t.OnStable}
+	f.evidence = slices.Insert(f.evidence, 0, counts)
 }
 
 // describeFallback says what has not been tried yet, and which old version is still there.

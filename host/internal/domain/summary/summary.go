@@ -60,6 +60,8 @@ type Service struct {
 	Outage         *donav1.Outage
 	// Recent has the requests of the last minute. It is zero unless the release has trouble.
 	Recent tally.Rate
+	// CanaryCrash is the latest crash of the rollout's canary. It is nil if that is unknown.
+	CanaryCrash *statev1.Crash
 	// Exception is a variant that serves all callers in Boundaries, because the intended one has no endpoint there.
 	Exception  string
 	Boundaries []string
@@ -93,8 +95,8 @@ type finding struct {
 func (in *Input) findings() []*finding {
 	return applicable(
 		in.deferredWithdrawal, in.undoneRollback, in.noInstance,
-		in.recentCrashes, in.failingSuccessor, in.worseRoutes, in.breachedChecks, in.earlierCrashes, in.outage,
-		in.restoreBlocker, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease,
+		in.recentCrashes, in.recentCanaryCrash, in.failingSuccessor, in.worseRoutes, in.breachedChecks, in.earlierCrashes, in.outage,
+		in.restoreBlocker, in.stalled, in.awaitedOperator, in.checksWithoutData, in.blockedRelease, in.earlierCanaryCrash,
 		in.withdrawal, in.sharedFaults, in.excusedRoutes, in.held, in.uncaughtErrors, in.endedCrashes, in.endedFailures,
 		in.awaitedBoundary, in.boundaryOnStandby, in.progress,
 	)

@@ -248,9 +248,12 @@ func (in *Input) endedFailures() *finding {
 		where = " on both versions"
 	}
 	f.headline = clause(worst.Subject, verbOf(symptomOf(worst)).past) + where + " until " + clock(worst.EndedUnix) + mergedRoutes(worst)
-	if worst.Recovered {
+	switch {
+	case worst.Recovered:
 		f.now = append(f.now, "Requests have worked since")
-	} else {
+	case worst.Shared:
+		f.now = append(f.now, "None has failed since")
+	default:
 		f.now = append(f.now, "No such request has come since, so try one")
 	}
 	if !worst.Shared && !worst.Recovered {

@@ -44,7 +44,9 @@ func (in *Input) blamesOneVersion() bool {
 	return hasOwnFault || in.Replaced != nil && len(routes) == 0
 }
 
-func (in *Input) waitsForSharedFault() bool { return in.live() && in.Rollout.GetSharedFault() }
+func (in *Input) waitsForSharedFault() bool {
+	return in.live() && in.Rollout.GetSharedFault() && !in.Rollout.GetSharedFaultEnded()
+}
 
 // failsUsers excludes slow responses, changed JSON fields, and whatever has a likely harmless cause.
 func failsUsers(c *statev1.Concern) bool {

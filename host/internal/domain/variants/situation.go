@@ -36,6 +36,11 @@ func (m *Manager) Situation(tx store.ReadTx, service string, r *statev1.Rollout)
 	s.Past = !l.rollingOut() && l.weights.GetRolloutId() != r.GetId()
 	s.Exception, s.Boundaries, err = m.exception(tx, l)
 	s.Outage, s.Rolling = outage, l.weights.GetProportional()
+	for _, crash := range l.crashes.GetCrashes() {
+		if crash.GetVariant() == r.GetSpec().GetCanaryVariant() {
+			s.CanaryCrash = crash
+		}
+	}
 	if alarm, standby := l.alarm(); standby != nil {
 		s.Replaced, s.SuccessorAlarm = standby, alarm
 	} else {

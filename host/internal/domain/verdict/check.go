@@ -50,6 +50,7 @@ type Effects struct {
 	Waiting       bool   // it is gathering evidence, which does not hold the rollout
 	NeedsBaseline bool   // the step must be repeated with traffic on stable
 	Shared        bool   // stable has the symptom too
+	SharedEnded   bool   // with Shared: the symptom has stopped, and may return
 	NoLimit       bool   // it has no threshold, so a pass shows nothing
 	Difference    string // what looks worse, as dona rollout accept spells it
 }

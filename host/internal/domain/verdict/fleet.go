@@ -137,6 +137,11 @@ func (in *Input) SharesCrashes() bool {
 	return in.Plan.Gate == Compare && crashing && stableToo
 }
 
+// CrashesToRollback is how many further crashes roll back a canary that has had some.
+func (p Plan) CrashesToRollback(crashes uint32) int64 {
+	return int64(p.maxCrashes()) - int64(crashes) + 1
+}
+
 func (in *Input) tooManyCrashes() string {
 	if in.Crashes <= in.Plan.maxCrashes() {
 		return ""

@@ -74,6 +74,7 @@ type Traffic struct {
 	CanaryRecent, StableRecent Outcomes                // of the last minute, in any step
 	CanarySeconds              []*statev1.Bucket       // its window, oldest first
 	Callers                    []*statev1.CallerCounts // of the canary
+	Endpoints                  []*statev1.CallerCounts // of the canary, in all steps
 	Routes                     []*statev1.RouteCounts
 	WarmupLeft                 time.Duration // 0 before and after the warm-up
 	WarmupEnd                  int64         // in Unix time; 0 without one

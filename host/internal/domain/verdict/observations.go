@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -154,6 +155,22 @@ func (p probe) accepts(call *statev1.Observation) bool {
 
 func (p probe) rate(o Observations) tally.Rate {
 	return tally.Rate{Bad: uint64(len(o.where(p.affects))), Total: uint64(len(o))}
+}
+
+// chanceOfLull is the probability of as many calls without the symptom as have followed the latest one
+// with it, if it were still as common as it has been since the first.
+func (p probe) chanceOfLull(o Observations) float64 {
+	first := slices.IndexFunc(o, p.affects)
+	if first < 0 {
+		return 0
+	}
+	end := len(o)
+	for !p.affects(o[end-1]) {
+		end--
+	}
+	during := p.rate(o[first:end])
+	during.Total++ // so that one normal call is never conclusive
+	return math.Pow(1-during.Value(), float64(len(o)-end))
 }
 
 // byClient returns the mean of the clients' own rates, and how many of them are affected. A call

@@ -18,7 +18,7 @@ const namedCallers = 3
 
 // BreachReason explains the rollback that the check at an index causes.
 func (in *Input) BreachReason(index int, c Check) string {
-	reason := c.Detail + in.timeoutAdvice(c) + in.reportedBy(c)
+	reason := c.Detail + in.endpointNote() + in.timeoutAdvice(c) + in.reportedBy(c)
 	if index == in.Plan.ComparisonQuery() { // its detail is a complete sentence
 		return reason
 	}
@@ -105,7 +105,7 @@ func (in *Input) trafficReason() (reason string, unverified bool) {
 
 // Warnings describes what weakens a live rollout, or harms its users.
 func (in *Input) Warnings() (warnings []*donav1.Alert) {
-	warnings = in.overruledWarnings()
+	warnings = append(in.overruledWarnings(), in.endpointWarnings()...)
 	if r := in.Rehearsal; r.Pages == 0 && r.Detail != "" {
 		warnings = append(warnings, alert(donav1.Alert_KIND_REHEARSAL_EMPTY, "the rehearsal is no evidence, because "+r.Detail))
 	}
@@ -115,12 +115,11 @@ func (in *Input) Warnings() (warnings []*donav1.Alert) {
 	if !in.Traffic.PagesWithoutSticky {
 		return warnings
 	}
-	remedy := "add --sticky to dona proxy"
-	if in.Fleet.Update != nil { // the flag has no effect on a joined listener
-		remedy = "send all requests through dona proxy with --sticky"
+	text := "browsers load pages through a proxy that sets no sticky cookie, so a page of one variant can fail to load its scripts from the other"
+	if in.Fleet.Update != nil { // a joined listener sets none
+		text += "; send all requests through dona proxy"
 	}
-	const problem = "browsers load pages through a proxy without --sticky, so a page of one variant can fail to load its scripts from the other; "
-	return append(warnings, alert(donav1.Alert_KIND_NOT_STICKY, problem+remedy))
+	return append(warnings, alert(donav1.Alert_KIND_NOT_STICKY, text))
 }
 
 func alert(kind donav1.Alert_Kind, text string) *donav1.Alert {

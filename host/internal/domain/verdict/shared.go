@@ -27,6 +27,11 @@ const (
 	persistentSeconds = 60
 	// It is over as soon as the latest endedCalls are normal.
 	endedCalls = 30
+	// Before that, the normal calls since its latest occurrence show that it has stopped, if they would
+	// follow each other with less than stoppedChance otherwise. A pause begins only above doubtfulChance:
+	// it would take the credit for the end of an outage, and can wait for the next occurrence.
+	stoppedChance  = 0.001
+	doubtfulChance = 0.05
 
 	// A pause ignores its first settleSeconds, in which clients still follow the canary's links.
 	// It then needs pauseCalls and pauseSeconds, but lasts for at most maxPauseSeconds.
@@ -56,6 +61,7 @@ func (in *Input) sharedFault(c Check) (Check, bool) {
 	switch {
 	case in.Pause.GetActive():
 		c.Difference = in.Pause.GetSymptom()
+		c.SharedEnded = in.stoppedInPause()
 		c = c.with(Missing, "%s gets no traffic for a moment, to see whether it causes the %s on both variants", p.Canary, nounOf(in.Pause.GetSymptom()))
 	case found && fault.persists && in.confirmations(fault) >= requiredConfirmations:
 		c.Difference = fault.symptom.String()
@@ -64,10 +70,14 @@ func (in *Input) sharedFault(c Check) (Check, bool) {
 		c = c.with(Missing, "most requests fail on %s; waiting for a request to %s, to rule out a shared outage", p.Stable, p.Canary)
 	case outage:
 		c = c.with(Missing, "most requests fail on both %s and %s; waiting for the shared outage to end", p.Canary, p.Stable)
+	case found && fault.chanceOfLull < stoppedChance:
+		c.SharedEnded = true
+		c = c.with(Missing, "the %s have stopped on %s; waiting to see whether they return", nounOf(fault.symptom.String()), p.Stable)
 	case found:
 		c.Difference = fault.symptom.String()
 		c = c.with(Missing, "%s; waiting to see whether %s is the cause", in.describe(fault), p.Canary)
 	case in.awaitsRecurrence():
+		c.SharedEnded = true
 		c = c.with(Missing, "the %s stopped while %s got no traffic; waiting to see whether they return", nounOf(in.Pause.GetSymptom()), p.Canary)
 	default:
 		return c, false
@@ -97,6 +107,12 @@ type fault struct {
 	stable, canary tally.Rate
 	persists       bool // it was present throughout a full period
 	testable       bool // a pause may still explain it
+	chanceOfLull   float64
+}
+
+// callsForPause reports whether a pause that begins now could show the fault's cause.
+func (f fault) callsForPause() bool {
+	return f.persists && f.testable && f.chanceOfLull >= doubtfulChance
 }
 
 // fixedByCanary reports whether the canary is clearly free of the symptom, or has it half as often
@@ -185,6 +201,7 @@ func (in *Input) findSharedFault() (fault, bool) {
 		working := in.Traffic.WorkingRoutes
 		if f.testable || p.widespread(stable.onWorkingRoutes(working), working) {
 			f.persists = full && p.throughout(stable)
+			f.chanceOfLull = p.chanceOfLull(stable)
 			return f, true
 		}
 	}
@@ -240,7 +257,7 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 	f, found := in.findSharedFault()
 	switch {
 	case in.Comparison.Replaced: // a pause gathers evidence that could only warn
-	case found && f.persists && f.testable:
+	case found && f.callsForPause():
 		next.Confirmations = in.confirmations(f)
 		next.Symptom = f.symptom.String()
 		next.Active = true
@@ -257,6 +274,12 @@ func (in *Input) NextPause() (next *statev1.CanaryPause, reason string) {
 // pausedSince returns stable's calls since a Unix second, while the canary had no share.
 func (in *Input) pausedSince(second int64) Observations {
 	return in.Traffic.StableCalls.where(func(call *statev1.Observation) bool { return !call.Compared && call.Second >= second })
+}
+
+// stoppedInPause reports whether stable no longer has the symptom that the active pause tests.
+func (in *Input) stoppedInPause() bool {
+	p, _ := in.sharedProbe(classify.ParseSymptom(in.Pause.GetSymptom()))
+	return p.chanceOfLull(in.Traffic.StableCalls.since(in.Pause.GetChangedUnix()-persistentSeconds)) < stoppedChance
 }
 
 // growsInPause returns the tested symptom or Failure, if the active pause has made it clearly more
