@@ -63,7 +63,7 @@ func (g gitops) expectWarning(result *donav1.ServiceChanges, want string) {
 
 func TestApplyOfATrueDefaultDoesNotInvertThePercentage(t *testing.T) {
 	g := newGitops(t)
-	g.expectWarning(g.diff(flagFile("type: bool, default: true, percent: 10")), "flags.f.percent: turns the flag off for these users")
+	g.expectProblems(serviceFile(flagFile("type: bool, default: true, percent: 10")), "flags.f.percent: turns the flag off for these users")
 	g.apply(flagFile("type: bool, default: false, percent: 100"))
 	g.expectServed("true")
 	g.expectWarning(g.apply(flagFile("type: bool, default: true, percent: 100")), "keeps serving true to its percentage")
@@ -97,14 +97,14 @@ func TestExportAcceptsOrdinaryEdits(t *testing.T) {
 	}
 }
 
-func TestApplyWarnsAboutNamesThatReadAsOtherValues(t *testing.T) {
+func TestApplyRejectsNamesThatReadAsOtherValues(t *testing.T) {
 	g := newGitops(t)
 	for _, keys := range []string{
 		"type: number, values: {'20': 25}, default: 20",
 		"type: bool, values: {'false': true, other: false}, default: other",
 		"type: string, values: {red: blue, other: red}, default: other",
 	} {
-		g.expectWarning(g.diff(flagFile(keys)), "reads as a value but stands for")
+		g.expectProblems(serviceFile(flagFile(keys)), "reads as a value but stands for")
 	}
 
 	// A flag that already has such a name keeps it.
@@ -153,7 +153,9 @@ func TestApplyAroundADisabledFlag(t *testing.T) {
 	g.apply(flagFile(keys) + "\nsegments: {s: {match: [plan = pro]}}")
 	g.disable()
 	g.expectWarning(g.expectUnchanged("service: web", withPrune), "segment s is not deleted")
-	g.expectWarning(g.expectUnchanged(g.export(), withEnable), "despite --enable")
+	g.expectProblems(serviceFile(g.export(), withEnable), "despite --enable")
+	g.expectProblems(serviceFile("service: web", withEnable), "despite --enable")
+	g.expectProblems(serviceFile(flagFile(keys), &donav1.ApplyRequest{Enable: []string{"web/typo"}}), `has no flag "typo"`)
 	g.expectWarning(g.apply(flagFile(keys+", default: true, disabled: true")), "all users get its new default")
 	g.expectServed("true")
 	for _, entry := range []string{"f", "other/f", "web/"} {
@@ -234,6 +236,12 @@ func TestOfflineValidationAgreesWithDiff(t *testing.T) {
 		flagFile("type: bool, require: [segment(gone)]"):                     false,
 		flagFile("type: bool, require: [flag(f)]"):                           false,
 		"service: web\nrollout: {steps: [50, 20, 100]}\n---\nservice: web\n": false,
+		flagFile("type: bool, default: true, percent: 10"):                   false,
+		flagFile("match: [city in New York -> v1]"):                          false,
+		flagFile("match: [50% -> v1, 50% -> v2]"):                            false,
+		flagFile("match: [50% -> v1], percent: 20, variant: v2"):             false,
+		flagFile("type: bool, require: [ip in 10.0.0.0/8]"):                  false,
+		flagFile("type: number, values: {'1': 2}, default: 1"):               false,
 		"service: web\nflags:\n\tf: {}":                                      false,
 	} {
 		req := serviceFile(text, withPrune)
@@ -243,13 +251,6 @@ func TestOfflineValidationAgreesWithDiff(t *testing.T) {
 		fatal(t, err)
 		if (len(offline.Problems) == 0) != valid || fmt.Sprint(offline.Problems) != fmt.Sprint(online.Problems) {
 			t.Errorf("%.60q: offline %v, on the host %v", text, offline.Problems, online.Problems)
-		}
-	}
-	// Likely mistakes fail only the offline validation.
-	for _, keys := range []string{"type: bool, default: true, percent: 10", "match: [city in New York -> v1]", "type: number, values: {'1': 2}, default: 1"} {
-		offline, err := apply.Validate(serviceFile(flagFile(keys)))
-		if warnings := g.diff(flagFile(keys)).Warnings; len(offline.GetProblems()) != 1 || len(warnings) != 1 {
-			t.Errorf("%s: offline %v, %v; on the host %q", keys, offline, err, warnings)
 		}
 	}
 	reply, err := apply.Validate(serviceFile(flagFile("type: bool, require: [segment(elsewhere)]")))
@@ -285,9 +286,7 @@ flags:
 `
 	hash := fmt.Sprintf("%.4x", sha256.Sum256([]byte(`{"b":2,"a":1}`)))
 	g, file := newGitops(t), fmt.Sprintf(released, hash)
-	for _, want := range []string{`segments.s.match.0: value "a;b" looks like a list`, "looks like a variable", `flags.g.match.0: value "a;b" looks like a list`} {
-		g.expectWarning(g.diff(file), want)
-	}
+	g.expectProblems(serviceFile(file), `segments.s.match[0]: value "a;b" looks like a list`, "looks like a variable", `flags.g.match[0]: value "a;b" looks like a list`)
 	for _, text := range []string{
 		`flag: "segment:s" type: FLAG_TYPE_SEGMENT targeting {conditions {attribute: "agent" operator: OPERATOR_CONTAINS values: "a;b"}}`,
 		`flag: "f" type: FLAG_TYPE_JSON values {variant: "value-HASH" json: '{"b":2,"a":1}'} default_variant: "value-HASH"`,
@@ -301,7 +300,7 @@ flags:
 		fatal(t, err)
 	}
 	g.expectWarning(g.expectUnchanged(file, withPrune), "is one literal value")
-	g.expectWarning(g.diff(strings.Replace(file, "id in a;b", "id in a;c", 1)), "looks like a list")
+	g.expectProblems(serviceFile(strings.Replace(file, "id in a;b", "id in a;c", 1)), "looks like a list")
 	if changes := g.apply(strings.Replace(file, `default: "20"`, "default: 30", 1)).Changes; len(changes) != 1 {
 		t.Errorf("after editing the default: %v", changes)
 	}

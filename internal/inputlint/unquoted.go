@@ -1,5 +1,6 @@
 // Package inputlint finds likely mistakes in flag rules. The rule parser, the
-// host and the CLI call it. Input that can work as written gets a warning, never an error.
+// host and the CLI call it. The parser accepts input that can work as written, because a flag may
+// already have it. The host and the CLI reject it in a new rule.
 package inputlint
 
 import (

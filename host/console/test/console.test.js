@@ -599,9 +599,13 @@ step("shows errors beside their fields, joins pasted IDs and warns about rules",
   await field("Rule 1").fill("100% -> true");
   await field("Percentage of users").fill("");
   await button("Review changes").click();
-  await sees("rule 2 is unreachable", dialog());
-  await sees("1500 or 1.500", dialog());
+  await sees("Rule 2 is unreachable");
+  await field("Rule 1").fill("plan = pro -> true");
+  await button("Review changes").click();
+  await sees("1500 or 1.500");
   if (TEST_SCREENSHOTS) await photograph("warnings");
+  await field("Rule 2").fill('@unit in u1,"u,2","Kim Lee" and total > 1500 -> false');
+  await button("Review changes").click();
   await confirm("Save");
   assert.match(await definition(), /@unit in u1,"u,2","Kim Lee" and/);
 });

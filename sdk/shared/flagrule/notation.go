@@ -30,16 +30,17 @@ var (
 	networkAttribute = regexp.MustCompile(`(?i)net|cidr|prefix|range`)
 )
 
-// notationWarning reports values in a notation that the condition reads differently, or returns "".
-func notationWarning(c *donav1.Condition) string {
+// notationMistake reports values in a notation that the condition reads differently, or returns "".
+func notationMistake(c *donav1.Condition) string {
 	if c.GetAttribute() == "" {
 		return ""
 	}
 	if len(c.Values) > 1 && orderingOperator.MatchString(c.Operator.String()) {
-		return boundsWarning(c)
+		return boundsMistake(c)
 	}
-	if relation, numeric := strings.CutPrefix(c.Operator.String(), "OPERATOR_NUM_"); numeric && versionAttribute.MatchString(c.GetAttribute()) {
-		return fmt.Sprintf("compares %.60s as a number, so 2.9 is above 2.10, and 2.10.1 never matches; for versions, write semver_%s", c.GetAttribute(), strings.ToLower(relation))
+	// A whole number may be the version of an API or a schema, so that is only a warning.
+	if text := numericVersion(c); text != "" && strings.Contains(strings.Join(c.Values, ""), ".") {
+		return text
 	}
 	if id := formattedIDExample(c); id != "" {
 		return fmt.Sprintf("has IDs that look formatted by a spreadsheet, such as %.40q, and differ from the plain IDs; export the column as text", id)
@@ -55,7 +56,16 @@ func notationWarning(c *donav1.Condition) string {
 	return ""
 }
 
-func boundsWarning(c *donav1.Condition) string {
+// numericVersion reports a version that is compared as a number, or returns "".
+func numericVersion(c *donav1.Condition) string {
+	relation, numeric := strings.CutPrefix(c.GetOperator().String(), "OPERATOR_NUM_")
+	if !numeric || !versionAttribute.MatchString(c.GetAttribute()) {
+		return ""
+	}
+	return fmt.Sprintf("compares %.60s as a number, so 2.9 is above 2.10, and 2.10.1 never matches; for versions, write semver_%s", c.GetAttribute(), strings.ToLower(relation))
+}
+
+func boundsMistake(c *donav1.Condition) string {
 	var numbers []string
 	written, advice := strings.Join(c.Values, ","), "write one bound"
 	if groupedNumber.MatchString(written) {

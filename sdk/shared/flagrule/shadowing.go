@@ -20,7 +20,7 @@ type shadowing struct {
 }
 
 // shadowedRules reports the rules, and the percentage, whose requests get another result first.
-func shadowedRules(f *donav1.FlagRule) (warnings []string) {
+func shadowedRules(f *donav1.FlagRule) (hidden []Mistake) {
 	s := shadowing{flag: f.GetFlag(), sets: map[*donav1.Condition]map[string]bool{}}
 	var rules []*donav1.TargetingRule
 	for _, t := range f.GetTargeting() {
@@ -49,11 +49,12 @@ func shadowedRules(f *donav1.FlagRule) (warnings []string) {
 			if j == len(f.Targeting) {
 				name = "the percentage"
 			}
-			warnings = append(warnings, fmt.Sprintf("%s %s, because rule %d matches first; %s", name, effect, i+1, advice))
+			text := fmt.Sprintf("%s %s, because rule %d matches first; %s", name, effect, i+1, advice)
+			hidden = append(hidden, Mistake{Text: text, Rule: j, part: partAt(f, j), hiddenBy: partAt(f, i)})
 			break
 		}
 	}
-	return warnings
+	return hidden
 }
 
 // effect describes how earlier hides later, or returns "". A split skips the requests that

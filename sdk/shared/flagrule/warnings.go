@@ -10,38 +10,39 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-// TargetingKey is OpenFeature's name for the unit. Providers do not pass it as an attribute.
-const TargetingKey = "targetingKey"
-
-// Warnings lists the likely mistakes in a valid flag or segment.
+// Warnings lists the mistakes in a valid flag or segment, and what is unusual but may be intended.
 func Warnings(f *donav1.FlagRule) (warnings []string) {
-	var tested, hashed bool
 	conditions := AllConditions(f)
 	for _, t := range f.GetTargeting() {
-		if hashed = hashed || t.GetBucketing().GetAttribute() == TargetingKey; len(t.GetConditions()) == 0 {
+		if len(t.GetConditions()) == 0 {
 			conditions = append(conditions, Conditions(t)...)
 		}
 	}
 	name := Describe(f.GetFlag())
 	for _, c := range conditions {
-		tested, hashed = tested || c.GetAttribute() == TargetingKey, hashed || c.GetBucketing().GetAttribute() == TargetingKey
 		if i := slices.IndexFunc(c.GetValues(), isStoredList); i >= 0 && c.GetOperator() <= donav1.Condition_OPERATOR_NOT_IN {
 			warnings = append(warnings, fmt.Sprintf("%s has the single value %.60q; if that is meant as a list, %s", name, c.Values[i], inputlint.CommaForm(c.Values[i])))
 		}
-	}
-	if tested {
-		warnings = append(warnings, name+" tests the attribute targetingKey, which is always missing with OpenFeature and OFREP; write @unit instead")
-	}
-	if hashed {
-		warnings = append(warnings, name+` hashes the attribute targetingKey, which is always missing with OpenFeature and OFREP; remove "by targetingKey" to hash the unit`)
+		if text := numericVersion(c); text != "" && notationMistake(c) == "" {
+			warnings = append(warnings, name+" "+text)
+		}
 	}
 	if text := cmp.Or(switchWarning(f), audienceWarning(f)); text != "" {
 		warnings = append(warnings, name+" "+text)
 	}
-	for _, text := range slices.Concat(shadowedRules(f), misreadRules(f), mistypedNames(f)) {
+	for _, m := range mistakes(f) {
+		warnings = append(warnings, name+": "+m.Text)
+	}
+	for _, text := range mistypedNames(f) {
 		warnings = append(warnings, name+": "+text)
 	}
 	return warnings
+}
+
+// StaysOn reports whether a bool flag is disabled, and therefore serves true to everyone.
+func StaysOn(f *donav1.FlagRule) bool {
+	isTrueDefault := func(v *donav1.FlagValue) bool { return v.Variant == f.DefaultVariant && v.Json == "true" }
+	return f.GetDisabled() && f.Type == donav1.FlagType_FLAG_TYPE_BOOL && slices.ContainsFunc(f.Values, isTrueDefault)
 }
 
 // switchWarning reports a bool flag that its kill switch does not turn on and off, or returns "".
@@ -58,7 +59,7 @@ func switchWarning(f *donav1.FlagRule) string {
 		results = append(results, f.RolloutVariant)
 	}
 	switch fallback := values[f.DefaultVariant]; {
-	case fallback == "true" && f.Disabled:
+	case StaysOn(f):
 		return "is disabled, so every request gets its default, which is true; to turn it off, set the default to false"
 	case slices.ContainsFunc(results, func(variant string) bool { return values[variant] != fallback }):
 	case fallback == "true":
@@ -85,43 +86,6 @@ func audienceWarning(f *donav1.FlagRule) string {
 		return fmt.Sprintf(format, results[0], "remove the last rule")
 	}
 	return ""
-}
-
-// misreadRules reports the prerequisites and rules that do not mean what they appear to.
-func misreadRules(f *donav1.FlagRule) (warnings []string) {
-	add := func(noun string, index int, text string) {
-		if text != "" {
-			warnings = append(warnings, fmt.Sprintf("%s %d %s", noun, index+1, text))
-		}
-	}
-	for i, c := range f.GetPrerequisites() {
-		add("prerequisite", i, notationWarning(c))
-	}
-	for i, t := range f.GetTargeting() {
-		for _, c := range Conditions(t) {
-			add("rule", i, notationWarning(c))
-		}
-		add("rule", i, bucketingWarning(t))
-	}
-	return warnings
-}
-
-// bucketingWarning reports a rule that has "by" on only one of its percentage and its split.
-func bucketingWarning(t *donav1.TargetingRule) (warning string) {
-	const format = `hashes the unit for its %s, so users with the same %s get different results; add "by %[2]s" after the %[1]s, or "by @unit" if that is intended`
-	split := splitAttribute(t)
-	for _, c := range t.GetConditions() {
-		switch cohort := hashedAttribute(c.GetBucketing()); {
-		case split == "" || c.GetBasisPoints() == 0:
-		case cohort == split:
-			return ""
-		case t.Bucketing.GetAttribute() == "":
-			warning = fmt.Sprintf(format, "split", quote(cohort, ""))
-		case c.Bucketing.GetAttribute() == "" && isPartial(c):
-			warning = fmt.Sprintf(format, "percentage", quote(split, ""))
-		}
-	}
-	return warning
 }
 
 // mistypedNames reports the unnamed strings that resemble the name of another value.

@@ -109,7 +109,7 @@ func TestServiceFileEdits(t *testing.T) {
 	s.startHost("--dev")
 	s.sh("dona flag set shop size --type number --default 20; dona export shop | sed s/20/25/ >shop.yaml; dona apply -f shop.yaml")
 	s.mustPrint(0, "default: 20\n", "dona flag set shop size --default 20 && dona export shop")
-	s.mustPrint(0, "the name 20 reads as a value but stands for 25", "dona flag set shop size --define 20=25")
+	s.mustPrint(2, "the name 20 reads as a value but stands for 25", "dona flag set shop size --define 20=25")
 	s.sh("dona flag set shop size --define 20=20")
 
 	s.sh("dona flag set shop size --disabled")

@@ -8,29 +8,45 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/dodona-project/dodona/cmd/internal/systest/workload"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
-func TestFlagWarningsAreTheSameInEveryCommand(t *testing.T) {
+func TestMistakenRulesAreRejectedByEveryCommand(t *testing.T) {
 	s := newSandbox(t)
-	s.startMTLSHost()
-	set := s.sh("%s", `printf '1001.0\n1002.0\n' >banned.csv
-		dona flag set web f --type string --define a=Buy --define b=Order --default a --match '@unit not_in_file banned.csv -> bb' \
-		  --match 'total > 1,500 -> b' --match 'email in *@example.com -> b' --match '50% by tenant -> split a=1,b=1' \
-		  --match '50% by org -> split a=1,b=1 by @unit' --match '50% -> a' --match '50% -> b'
-		dona export web | sed 's/^service: web/service: shop/' >shop.yaml`)
-	warnings := regexp.MustCompile(`flag f\b.*`).FindAllString(set, -1)
-	if len(warnings) != 6 {
-		t.Fatalf("want six warnings:\n%s", set)
-	}
-	t.Log(set)
-	for _, command := range []string{"validate -f shop.yaml", "diff -f shop.yaml || true", "apply -f shop.yaml"} {
-		out := s.sh("dona %s", command)
-		for _, warning := range warnings {
-			if !strings.Contains(out, warning) {
-				t.Errorf("dona %s omits %q:\n%s", command, warning, out)
-			}
+	s.startHost("--dev")
+	s.Write("banned.csv", "1001.0\n1002.0\n")
+	for fix, rules := range map[string][]string{
+		"as in RU,BY":               {"country in RU BY -> b"},
+		"split a=1,b=1":             {"50% -> a", "50% -> b"},
+		"write ip cidr 10.0.0.0/8":  {"ip in 10.0.0.0/8 -> b"},
+		"export the column as text": {"@unit not_in_file banned.csv -> b"},
+	} {
+		s.mustPrint(2, fix, "dona flag set web f --type string --default a --match '"+strings.Join(rules, "' --match '")+"'")
+		s.Write("web.yaml", "service: web\nflags: {f: {type: string, default: a, match: ['"+strings.Join(rules, "', '")+"']}}")
+		for _, command := range []string{"validate", "diff", "apply"} {
+			s.mustPrint(3, fix, "dona "+command+" -f web.yaml")
 		}
 	}
+	s.mustPrint(1, "has no service", "dona export --all")
+}
+
+func TestStoredMistakesBlockNoOtherEdit(t *testing.T) {
+	s := newSandbox(t)
+	s.startMTLSHost("web")
+	rule := func(attribute, value string) *donav1.TargetingRule {
+		return &donav1.TargetingRule{Attribute: attribute, Operator: donav1.TargetingRule_OPERATOR_IN, Values: []string{value}, Variant: "v2"}
+	}
+	workload.SetFlag(t, s.api("cluster/admin/operator"), &donav1.FlagRule{Service: "web", Flag: "f", Targeting: []*donav1.TargetingRule{
+		rule("country", "RU BY"), rule("ip", "10.0.0.0/8"), rule("targetingKey", "kim"),
+	}})
+	s.mustPrint(0, "web: unchanged", "dona export web | dona apply --prune -f -")
+	s.mustPrint(0, "write ip cidr", "dona flag list web")
+	s.mustPrint(0, "write @unit instead", "dona explain web --flag f --attr targetingKey=kim 2>&1")
+	s.sh("dona flag set web f --disabled && dona flag set web f --disabled=false")
+	s.sh("%s", "dona flag set web f --match '100% -> v1' --match 'country in RU BY -> v2' --match 'ip in 10.0.0.0/8 -> v2'")
+	s.mustPrint(2, "as in RU,BY", "dona flag set web f --match 'country in RU BY -> v1'")
 }
 
 func TestFlagHistoryNamesChangedIDs(t *testing.T) {

@@ -86,7 +86,7 @@ func TestListsInCommandsAndFiles(t *testing.T) {
 	s.Write("block.yaml", "service: web\nsegments:\n  beta:\n    match:\n      - |\n        @unit in\n        u1\n        u3\n")
 	s.Write("empty.yaml", "service: web\nsegments:\n  beta:\n    match: ['@unit in_file /dev/null']\n")
 	s.mustPrint(2, "as in RU", "dona flag set web dark --match 'country not_in [RU] -> true'")
-	s.mustPrint(0, "as in CH,DE", "dona flag set other dark --require 'country in CH DE'")
+	s.mustPrint(2, "as in CH,DE", "dona flag set other dark --require 'country in CH DE'")
 	s.mustPrint(2, "as in u2,u1", `dona segment set web beta --match "@unit in $(cat ids.txt)"`)
 	s.mustPrint(2, "has no IDs", "dona segment set web beta --match '@unit in_file /dev/null'")
 	s.mustPrint(3, "as in u1,u3", "dona apply -f block.yaml")

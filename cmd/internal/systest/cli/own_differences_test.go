@@ -126,7 +126,7 @@ func TestAcceptingHidesNoOtherFailure(t *testing.T) {
 	s.fail("v3", "login")
 	s.release("v2", check+", {name: never, provider: journey, query: pass, initial_delay: 1h}")
 	s.untilPrinted("PROGRESSING", "dona rollout status web")
-	s.mustPrint(0, "names no check", "dona rollout accept web --difference check:admni:login 2>&1")
+	s.mustPrint(1, "names no check", "dona rollout accept web --difference check:admni:login 2>&1")
 	s.sh("dona rollout start web --stable v1 --canary v3 --supersede --no-traffic --provider admin=journey")
 	s.expectRollback("check:admin:login")
 }

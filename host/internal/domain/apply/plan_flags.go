@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -16,19 +17,22 @@ import (
 // validates the references that the service will have afterwards.
 func (p *plan) resolveFlags() *spec {
 	want, final, invalid := *p.doc.spec, map[string]*donav1.FlagRule{}, map[string]bool{}
-	stored := map[string]*flag{}
+	stored, rules := map[string]*flag{}, map[string]*donav1.FlagRule{}
 	for _, f := range p.base.flags {
+		rules[f.Flag] = f
 		if stored[f.Flag] = copyFlag(f, p.base.infos[f.Flag], nil); !p.prune {
 			final[f.Flag] = f
 		}
 	}
 	var declared []*flag
+	files := map[string]strict.Value{} // the declarations, by key
 	declare := func(prefix string, kind donav1.FlagType, source map[string]*flag) {
 		for _, name := range slices.Sorted(maps.Keys(source)) {
 			if key := prefix + name; source[name] == nil { // a placeholder avoids follow-up errors
 				final[key], invalid[key] = &donav1.FlagRule{Flag: key, Type: kind}, true
 			} else {
 				f := p.merge(key, source[name], stored[key])
+				files[key] = source[name].source
 				final[key], declared = &f.FlagRule, append(declared, f)
 			}
 		}
@@ -59,13 +63,7 @@ func (p *plan) resolveFlags() *spec {
 		}
 	}
 
-	for _, entry := range p.request.Enable {
-		if key, ok := strings.CutPrefix(entry, p.doc.service+"/"); ok && (stored[key] == nil || !stored[key].Disabled) {
-			p.warn("--enable %s has no effect: the service has no such disabled flag", entry)
-		} else if ok && final[key].GetDisabled() {
-			p.warn("flag %s stays disabled despite --enable, because the file omits it or has disabled: true", key)
-		}
-	}
+	p.checkEnable(rules, final)
 
 	all := slices.Collect(maps.Values(final))
 	want.segments, want.flags = map[string]*flag{}, map[string]*flag{}
@@ -74,6 +72,9 @@ func (p *plan) resolveFlags() *spec {
 		f.disabledByFile = (f.disabledByFile || p.base.disabledByFile[f.Flag]) && !p.restoresKillSwitch(f.Flag)
 		want.addFlag(f)
 		p.resolveReferences(&f.FlagRule, final, invalid)
+		if file, inFile := files[f.Flag]; inFile {
+			p.lintFlag(&f.FlagRule, rules[f.Flag], file)
+		}
 	}
 	before, after := flagrule.NewGraph(p.base.flags), flagrule.NewGraph(all)
 	for _, key := range slices.Sorted(maps.Keys(final)) {
@@ -83,6 +84,23 @@ func (p *plan) resolveFlags() *spec {
 		}
 	}
 	return &want
+}
+
+// checkEnable rejects an entry of --enable that cannot take effect. One that already has is only
+// a warning, so that the command can be repeated.
+func (p *plan) checkEnable(stored, final map[string]*donav1.FlagRule) {
+	for _, entry := range p.request.Enable {
+		key, ofService := strings.CutPrefix(entry, p.doc.service+"/")
+		switch {
+		case !ofService:
+		case final[key].GetDisabled():
+			p.doc.reportf(flagKeys(key), "would stay disabled despite --enable; declare the flag in the file, without disabled: true")
+		case final[key] == nil && !p.prune:
+			p.doc.reportf([]string{"service"}, "has no flag %s; correct --enable %s", limits.Quote(key), entry)
+		case !stored[key].GetDisabled():
+			p.warn("--enable %s has no effect: the service has no such disabled flag", entry)
+		}
+	}
 }
 
 // resolveReferences replaces the values in a flag's flag(NAME) conditions with their names.
@@ -108,7 +126,6 @@ func (p *plan) merge(key string, declared, old *flag) *flag {
 	f.Service, f.Flag = p.doc.service, key
 	flagrule.Mark(&f.FlagRule)
 	f.disabledByFile = f.Disabled && (old == nil || !old.Disabled) // an export that repeats a kill switch does not count
-	p.lintRules(key, file)
 	if old == nil {
 		old = &flag{}
 	}
@@ -151,7 +168,7 @@ func (p *plan) merge(key string, declared, old *flag) *flag {
 		case declared.misleadingNames || fmt.Sprint(flagrule.CheckValueName(&old.FlagRule, v.Variant)) == err.Error():
 			p.warn("flag %s: %v; rename it", key, err)
 		default:
-			p.suspect(err.Error()+"; rename it, or write the value where it is used", "flags", key, "values", v.Variant)
+			p.doc.reportf([]string{"flags", key, "values", v.Variant}, "%v; rename it, or write the value where it is used", err)
 		}
 	}
 	return f
@@ -171,7 +188,7 @@ func (p *plan) completeValue(f, old *donav1.FlagRule) {
 		}
 		p.warn("flag %s keeps serving %s to its percentage; add value: %[2]s to the file", f.Flag, current)
 	case defaultTrue:
-		p.suspect("turns the flag off for these users, because the default is true; add value: false to confirm that", "flags", f.Flag, "percent")
+		p.doc.reportf([]string{"flags", f.Flag, "percent"}, "turns the flag off for these users, because the default is true; add value: false to confirm that")
 	case current == "false" && served(old, old.DefaultVariant) == "true":
 		p.warn("flag %s served false to its percentage and now serves true; add value: true or value: false", f.Flag)
 	}

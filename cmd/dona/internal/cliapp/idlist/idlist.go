@@ -31,17 +31,14 @@ var (
 )
 
 // Parse reads the files of a rule from the command line, and then parses the rule. The
-// path - is standard input.
-func Parse[T any](a *cliapp.App, rule string, parse func(string) (T, error)) (parsed T, err error) {
+// path - is standard input. suspicion describes a value that is probably a mistake without quotes.
+func Parse[T any](a *cliapp.App, rule string, parse func(string) (T, error)) (parsed T, suspicion string, err error) {
 	if rule, err = flagrule.ResolveFiles(rule, func(path string) ([]string, error) { return read(a, path) }); err != nil {
-		return parsed, err
+		return parsed, "", err
 	}
 	parsed, err = parse(rule)
 	conditions, _ := flagrule.ParseConditions(rule) // those before any arrow
-	if warning := inputlint.RuleWarning(rule, conditions); err == nil && warning != "" {
-		a.Warnf("%s", warning)
-	}
-	return parsed, err
+	return parsed, inputlint.RuleWarning(rule, conditions), err
 }
 
 // read returns a file's distinct IDs, sorted, so that reordering the file changes nothing.

@@ -53,6 +53,9 @@ func setFlag(a *cliapp.App, c *cliapp.Conn, service, key string, edit flagEdit, 
 	if err := edit(rule, reply.GetConfig().GetFlags()); err != nil {
 		return nil, err
 	}
+	if err := cmp.Or(o.review.check(a, old, rule), checkSwitchExists(c, reply.GetConfig(), old, rule)); err != nil {
+		return nil, err
+	}
 	request.Info, err = o.editedInfo(c, service, key)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 
 // writeOptions are the options that flag set and segment set share.
 type writeOptions struct {
+	review   review
 	expected uint64
 	reason   string
 	info     donav1.FlagInfo

@@ -40,11 +40,13 @@ func segmentSetCommand(a *cliapp.App) *cobra.Command {
 			}
 			var rules []*donav1.TargetingRule
 			for _, text := range match {
-				conditions, err := idlist.Parse(a, text, flagrule.ParseConditions)
+				conditions, suspicion, err := idlist.Parse(a, text, flagrule.ParseConditions)
 				if err != nil {
 					return cliapp.Usagef("--match %s: %v", limits.Quote(text), err)
 				}
-				rules = append(rules, &donav1.TargetingRule{Conditions: conditions})
+				rule := &donav1.TargetingRule{Conditions: conditions}
+				rules = append(rules, rule)
+				o.review.note("--match", text, suspicion, &donav1.FlagRule{Targeting: []*donav1.TargetingRule{rule}})
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				_, err := setFlag(a, c, args[0], flagrule.SegmentPrefix+args[1], func(f *donav1.FlagRule, all []*donav1.FlagRule) error {

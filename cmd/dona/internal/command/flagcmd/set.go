@@ -62,10 +62,16 @@ all existing rules. ` + conditionHelp,
 			}
 			return a.WithHost(cmd.Context(), func(c *cliapp.Conn) error {
 				now, err := setFlag(a, c, args[0], args[1], o.apply, &o.writeOptions)
-				if err == nil && o.changed("value") && !o.changed("percent") && now.RolloutPercent+now.RolloutFraction == 0 {
+				if err != nil {
+					return err
+				}
+				if o.changed("value") && !o.changed("percent") && now.RolloutPercent+now.RolloutFraction == 0 {
 					a.Warnf("--value has no effect at 0%%; add --percent, or set --default")
 				}
-				return err
+				if o.disabled && !o.changed("default") {
+					return checkSwitchedOff(a, args[0], now)
+				}
+				return nil
 			})
 		},
 	}
@@ -109,18 +115,20 @@ func (o *flagOptions) parse(a *cliapp.App) (err error) {
 		return cliapp.Usagef("--value and --variant are mutually exclusive")
 	}
 	for _, text := range o.match {
-		rule, err := idlist.Parse(a, text, flagrule.Parse)
+		rule, suspicion, err := idlist.Parse(a, text, flagrule.Parse)
 		if err != nil {
 			return cliapp.Usagef("--match %s: %v", limits.Quote(text), err)
 		}
 		o.targeting = append(o.targeting, rule)
+		o.review.note("--match", text, suspicion, &donav1.FlagRule{Targeting: []*donav1.TargetingRule{rule}})
 	}
 	for _, text := range o.require {
-		conditions, err := idlist.Parse(a, text, flagrule.ParseConditions)
+		conditions, suspicion, err := idlist.Parse(a, text, flagrule.ParseConditions)
 		if err != nil {
 			return cliapp.Usagef("--require %s: %v", limits.Quote(text), err)
 		}
 		o.prerequisites = append(o.prerequisites, conditions...)
+		o.review.note("--require", text, suspicion, &donav1.FlagRule{Prerequisites: conditions})
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package flagcmd
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -14,32 +15,40 @@ import (
 // warnAboutTypo reports a write that was probably meant for another flag, such as a
 // mistyped kill switch. config is the service's snapshot after the write.
 func warnAboutTypo(a *cliapp.App, c *cliapp.Conn, config *donav1.ConfigSnapshot, old, now *donav1.FlagRule) {
-	empty := func(f *donav1.FlagRule) bool {
-		return flagrule.Routes(f) && f.GetRolloutVariant() == "" && len(f.GetTargeting()) == 0
-	}
 	var problem string
 	switch {
-	case old == nil && (now.Disabled || empty(now)):
+	case old == nil && (now.Disabled || isEmpty(now)):
 		problem = "did not exist and was created; no existing flag was changed"
-	case empty(old) && empty(now):
+	case isEmpty(old) && isEmpty(now):
 		problem = "has no rules, so this has no effect"
 	default:
 		return
 	}
-	var keys []string
-	for _, f := range config.Flags {
-		keys = append(keys, f.Flag)
-	}
-	hint := suggest("flag", now.Flag, keys)
-	if hint == "" && len(config.Endpoints) == 0 {
-		// The write succeeded, so an error costs only the suggestion.
-		reply, _ := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{})
-		hint = suggest("service", config.Service, reply.GetServices())
-	}
+	hint := suggestIntended(c, config, now)
 	if hint == "" && !flagrule.Routes(now) && (now.RolloutVariant != "" || len(now.Targeting) > 0) {
 		return // a complete definition that starts disabled
 	}
 	a.Warnf("flag %s of %s %s%s", now.Flag, config.Service, problem, hint)
+}
+
+// isEmpty reports whether f is a routing flag that selects no variant. A nil flag is empty.
+func isEmpty(f *donav1.FlagRule) bool {
+	return flagrule.Routes(f) && f.GetRolloutVariant() == "" && len(f.GetTargeting()) == 0
+}
+
+// suggestIntended proposes the flag or the service that a write of f may have been meant for.
+// config is nil if the service does not exist.
+func suggestIntended(c *cliapp.Conn, config *donav1.ConfigSnapshot, f *donav1.FlagRule) string {
+	var keys []string
+	for _, other := range config.GetFlags() {
+		keys = append(keys, other.Flag)
+	}
+	hint := suggest("flag", f.Flag, keys)
+	if hint != "" || len(config.GetEndpoints()) > 0 {
+		return hint
+	}
+	reply, _ := cliapp.Call(c, "services", c.Control.ListServices, &donav1.ListServicesRequest{}) // an error costs only the suggestion
+	return suggest("service", cmp.Or(config.GetService(), f.Service), reply.GetServices())
 }
 
 // suggest proposes up to three similar names, by the same rule as for a mistyped command.

@@ -95,7 +95,7 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 		}
 	}
 	warnAboutAccepted(a, variant, accepted, rollout)
-	return a.Print(st, func() []string {
+	err = a.Print(st, func() []string {
 		var next string
 		if err := c.WatchVariant(request.Service, variant, func(v *donav1.VariantStatus) (bool, error) {
 			next = afterAccepting(v, rollout)
@@ -112,16 +112,17 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			render.Clean(next),
 		}
 	})
+	if at := slices.IndexFunc(accepted, func(difference string) bool { return lacksCheck(rollout, difference) }); at >= 0 && err == nil {
+		return a.FailAfterResultf("NOT_FOUND", "%s names no check of the rollout of %s, so it has no effect there; see dona rollout report %s", limits.Quote(accepted[at]), variant, request.Service)
+	}
+	return err
 }
 
 // warnAboutAccepted reports differences that cover too much or too little. rollout may be nil.
 func warnAboutAccepted(a *cliapp.App, variant string, accepted []string, rollout *donav1.RolloutStatus) {
 	for _, difference := range accepted {
-		switch {
-		case !strings.Contains(difference, ":") && difference != comparison.Migration:
+		if !strings.Contains(difference, ":") && difference != comparison.Migration {
 			a.Warnf("%s names no route, so %s can be promoted even if every request has that symptom", limits.Quote(difference), variant)
-		case lacksCheck(rollout, difference):
-			a.Warnf("%s names no check of the rollout of %s", limits.Quote(difference), variant)
 		}
 	}
 	if remaining := rollout.GetDifferences(); len(remaining) > 0 {
