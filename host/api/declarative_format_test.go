@@ -132,7 +132,8 @@ func TestApplyOfAnExportChangesNothing(t *testing.T) {
 		encoded, _ := json.Marshal(text)
 		texts.Values, object[text] = append(texts.Values, &donav1.FlagValue{Variant: fmt.Sprintf("%02d", i), Json: string(encoded)}), text
 	}
-	texts.Targeting = []*donav1.TargetingRule{{Attribute: "a b", Operator: donav1.TargetingRule_OPERATOR_IN, Values: awkward[:19], Variant: "01"}}
+	literals := slices.Concat(awkward[:12], awkward[13:19]) // a new rule cannot have *x
+	texts.Targeting = []*donav1.TargetingRule{{Attribute: "a b", Operator: donav1.TargetingRule_OPERATOR_IN, Values: literals, Variant: "01"}}
 	encoded, _ := json.MarshalIndent(object, "", " ")
 	flags = append(flags, texts, &donav1.FlagRule{Flag: "object", Type: donav1.FlagType_FLAG_TYPE_JSON, Values: []*donav1.FlagValue{{Variant: "a", Json: string(encoded)}}})
 	for _, f := range flags {

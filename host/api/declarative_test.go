@@ -306,8 +306,8 @@ func TestApplyRollouts(t *testing.T) {
 		g.steer(donav1.ControlRolloutRequest_ACTION_LIFT_QUARANTINE)
 		expectBlocked("v2", "rolled_back")
 
-		warnings := g.apply(desired("v3") + "flags: {f: {match: [targetingKey = u -> v4]}, g: {}}").Warnings
-		for _, want := range []string{"variant v3 has no endpoints", "without endpoints: v4", "write @unit"} {
+		warnings := g.apply(desired("v3") + "flags: {f: {match: [id = u -> v4]}, g: {}}").Warnings
+		for _, want := range []string{"variant v3 has no endpoints", "without endpoints: v4"} {
 			if !strings.Contains(fmt.Sprint(warnings), want) {
 				t.Errorf("warnings %q, want %q", warnings, want)
 			}

@@ -104,7 +104,7 @@ func mistakes(f *donav1.FlagRule) []Mistake {
 		for _, c := range Conditions(t) {
 			texts = append(texts, notationMistake(c), targetingKeyMistake(c))
 		}
-		texts = append(texts, bucketingMistake(t), targetingKeyMistake(&donav1.Condition{Bucketing: t.GetBucketing()}))
+		texts = append(texts, targetingKeyMistake(&donav1.Condition{Bucketing: t.GetBucketing()}))
 		for _, text := range nonEmpty(texts...) {
 			all = append(all, Mistake{Text: fmt.Sprintf("rule %d %s", i+1, text), Rule: i, part: partAt(f, i)})
 		}
@@ -125,22 +125,4 @@ func targetingKeyMistake(c *donav1.Condition) string {
 		return "hashes " + missing + `; remove "by targetingKey" to hash the unit`
 	}
 	return ""
-}
-
-// bucketingMistake reports a rule that has "by" on only one of its percentage and its split.
-func bucketingMistake(t *donav1.TargetingRule) (mistake string) {
-	const format = `hashes the unit for its %s, so users with the same %s get different results; add "by %[2]s" after the %[1]s, or "by @unit" if that is intended`
-	split := splitAttribute(t)
-	for _, c := range t.GetConditions() {
-		switch cohort := hashedAttribute(c.GetBucketing()); {
-		case split == "" || c.GetBasisPoints() == 0:
-		case cohort == split:
-			return ""
-		case t.Bucketing.GetAttribute() == "":
-			mistake = fmt.Sprintf(format, "split", quote(cohort, ""))
-		case c.Bucketing.GetAttribute() == "" && isPartial(c):
-			mistake = fmt.Sprintf(format, "percentage", quote(split, ""))
-		}
-	}
-	return mistake
 }

@@ -33,6 +33,11 @@ func Warnings(f *donav1.FlagRule) (warnings []string) {
 	for _, m := range mistakes(f) {
 		warnings = append(warnings, name+": "+m.Text)
 	}
+	for i, t := range f.GetTargeting() {
+		if text := bucketingWarning(t); text != "" {
+			warnings = append(warnings, fmt.Sprintf("%s: rule %d %s", name, i+1, text))
+		}
+	}
 	for _, text := range mistypedNames(f) {
 		warnings = append(warnings, name+": "+text)
 	}
@@ -86,6 +91,24 @@ func audienceWarning(f *donav1.FlagRule) string {
 		return fmt.Sprintf(format, results[0], "remove the last rule")
 	}
 	return ""
+}
+
+// bucketingWarning reports a rule that has "by" on only one of its percentage and its split.
+func bucketingWarning(t *donav1.TargetingRule) (warning string) {
+	const format = `hashes the unit for its %s, so users with the same %s get different results; add "by %[2]s" after the %[1]s, or "by @unit" if that is intended`
+	split := splitAttribute(t)
+	for _, c := range t.GetConditions() {
+		switch cohort := hashedAttribute(c.GetBucketing()); {
+		case split == "" || c.GetBasisPoints() == 0:
+		case cohort == split:
+			return ""
+		case t.Bucketing.GetAttribute() == "":
+			warning = fmt.Sprintf(format, "split", quote(cohort, ""))
+		case c.Bucketing.GetAttribute() == "" && isPartial(c):
+			warning = fmt.Sprintf(format, "percentage", quote(split, ""))
+		}
+	}
+	return warning
 }
 
 // mistypedNames reports the unnamed strings that resemble the name of another value.

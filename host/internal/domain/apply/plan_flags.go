@@ -92,7 +92,7 @@ func (p *plan) checkEnable(stored, final map[string]*donav1.FlagRule) {
 	for _, entry := range p.request.Enable {
 		key, ofService := strings.CutPrefix(entry, p.doc.service+"/")
 		switch {
-		case !ofService:
+		case !ofService, limits.Name(key) != nil: // see run.validate
 		case final[key].GetDisabled():
 			p.doc.reportf(flagKeys(key), "would stay disabled despite --enable; declare the flag in the file, without disabled: true")
 		case final[key] == nil && !p.prune:
