@@ -31,7 +31,7 @@ const (
 	// follow each other with less than stoppedChance otherwise. A pause begins only above doubtfulChance:
 	// it would take the credit for the end of an outage, and can wait for the next occurrence.
 	stoppedChance  = 0.001
-	doubtfulChance = 0.05
+	doubtfulChance = 0.02
 
 	// A pause ignores its first settleSeconds, in which clients still follow the canary's links.
 	// It then needs pauseCalls and pauseSeconds, but lasts for at most maxPauseSeconds.

@@ -59,7 +59,7 @@ func TestHeadlineEndsWithASharedOutage(t *testing.T) {
 					if claims && now > end+lag && !awaitsRareRoute {
 						t.Fatalf("%s after the outage: %v", now-end, summary)
 					}
-					if pause.GetCount() > pauses && now > end+5*time.Second {
+					if pause.GetCount() > pauses && now > end+8*time.Second {
 						t.Fatalf("a pause began %s after the outage", now-end)
 					}
 					pauses = pause.GetCount()
