@@ -89,9 +89,12 @@ func TestSharedFaults(t *testing.T) {
 		"in the last rollout":  {func(in *Input) { in.FirstStepStarted = now }, false, false},
 		"it has just begun":    {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 20, 0), observe(20, 0, 90)) }, true, false},
 		"it is over":           {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 15, 90), observe(15, 0, 0)) }, false, false},
-		"it has just ended":    {func(in *Input) { in.Traffic.StableCalls = slices.Concat(observe(70, 2, 100), observe(2, 0, 0)) }, true, false},
-		"more pollers":         {func(in *Input) { in.observeSharedFault(50, denied) }, false, false},
-		"users are denied":     {func(in *Input) { in.observeSharedFault(50, denied, onWorkingRoute) }, true, true},
+		"it has just ended": {func(in *Input) {
+			in.Traffic.StableCalls = slices.Concat(observe(70, 2, 100), observe(2, 0, 0))
+			in.Traffic.CanaryCalls = in.Traffic.StableCalls
+		}, true, false},
+		"more pollers":     {func(in *Input) { in.observeSharedFault(50, denied) }, false, false},
+		"users are denied": {func(in *Input) { in.observeSharedFault(50, denied, onWorkingRoute) }, true, true},
 		"a quiet site": {func(in *Input) {
 			in.FirstStepStarted = now.Add(-time.Hour)
 			for _, call := range in.Traffic.StableCalls {
