@@ -112,8 +112,9 @@ func accept(a *cliapp.App, c *cliapp.Conn, request *donav1.ControlRolloutRequest
 			render.Clean(next),
 		}
 	})
-	if at := slices.IndexFunc(accepted, func(difference string) bool { return lacksCheck(rollout, difference) }); at >= 0 && err == nil {
-		return a.FailAfterResultf("NOT_FOUND", "%s names no check of the rollout of %s, so it has no effect there; see dona rollout report %s", limits.Quote(accepted[at]), variant, request.Service)
+	unknown := slices.IndexFunc(request.Differences, func(difference string) bool { return lacksCheck(rollout, difference) })
+	if unknown >= 0 && err == nil {
+		return a.FailAfterResultf("NOT_FOUND", "%s names no check of the rollout of %s, so it has no effect there; see dona rollout report %s", limits.Quote(request.Differences[unknown]), variant, request.Service)
 	}
 	return err
 }
