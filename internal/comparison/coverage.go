@@ -16,8 +16,8 @@ func describeCoverage(c *donav1.Comparison, a Assessment, stableName string) str
 		return "no requests were compared with " + stableName + describeUntested(c)
 	}
 	text := "no worse than " + stableName + " in "
-	if tolerated := describeTolerated(c, stableName); tolerated != "" {
-		text = tolerated + "; compared "
+	if t := a.Tolerated; t.Difference != "" {
+		text = fmt.Sprintf("worse than %s, but too little for a rollback: %s in %s, against %s; compared ", stableName, t.Difference, t.OnCanary, t.OnStable)
 	}
 	text += plural(a.Compared, "request", "requests")
 	stable := max(meanRate(c.GetAll().GetStable(), classify.Failure), meanRate(c.GetUnidentified().GetStable(), classify.Failure))

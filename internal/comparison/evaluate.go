@@ -26,6 +26,8 @@ type Assessment struct {
 	Slower     bool    `json:"slower,omitempty"`     // the concern is a median that has doubled
 	Coverage   string  `json:"coverage,omitempty"`   // how much was measured
 
+	Tolerated Tolerated `json:"tolerated,omitzero"`
+
 	// These describe Comparison.suspected_routes. One user's refusals only set the first.
 	Suspected    bool `json:"suspected,omitempty"`
 	Failing      bool `json:"failing,omitempty"`       // one has failed in the last minute
@@ -102,6 +104,7 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	reply.State, err = a.encode()
 	if len(reply.State) > maxStateLen { // the host would discard all of it
 		a.Failed, a.StableRequests, a.StableFailed = 0, 0, 0
+		a.Tolerated = Tolerated{}
 		reply.State, err = a.encode()
 	}
 	return reply, err
@@ -213,7 +216,7 @@ func trafficOf(c *donav1.Comparison, name string) *donav1.ComparedTraffic {
 	return c.GetAll()
 }
 
-// Measure returns only the amount of evidence. It tests nothing, so it reports no concern.
+// Measure returns the amount of evidence, and what it tolerates. It reports no concern.
 func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 	for _, t := range []*donav1.ComparedTraffic{c.GetAll(), c.GetUnidentified()} {
 		a.Requests += requestsOf(t)
@@ -241,6 +244,7 @@ func Measure(c *donav1.Comparison, stableName string) (a Assessment) {
 			a.People = min(a.People, n)
 		}
 	}
+	a.Tolerated = findTolerated(c)
 	coverage := describeCoverage(c, a, stableName)
 	a.Coverage = coverage[:min(len(coverage), maxCoverageLen)]
 	return a

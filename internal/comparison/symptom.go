@@ -31,8 +31,8 @@ func difference(s classify.Symptom, route string) string {
 	return s.String() + ":" + route
 }
 
-// Migration is a difference without a symptom. Accepting it turns off the tests and the
-// fallback of a release, because the previous version does not suit the migrated data.
+// Migration is a difference without a symptom. Accepting it bars the replaced versions from all
+// requests, because they do not suit the migrated data.
 const Migration = "migration"
 
 // The rates do not include these differences.

@@ -3,7 +3,6 @@ package comparison
 import (
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 
 	"github.com/dodona-project/dodona/internal/classify"
@@ -13,28 +12,16 @@ import (
 // A difference below its margin causes no rollback, however certain it is. The verdict names it, because
 // the canary is then not "no worse" than stable.
 
-const toleratedFormat = "worse than %s, but too little for a rollback: %s in %d of %d requests, against %d of %d"
-
-var toleratedPattern = regexp.MustCompile(`^worse than \S+, but too little for a rollback: (.+?) in (\d+ of \d+ requests), against (\d+ of \d+)`)
-
-// Tolerated is a proven difference below its margin.
+// Tolerated is a proven difference below its margin. The zero value is none.
 type Tolerated struct {
-	Difference         string
-	OnCanary, OnStable string // the affected requests, as in "3 of 100"
+	Difference string `json:"difference"`
+	OnCanary   string `json:"on_canary"` // the affected requests, as in "3 of 100 requests"
+	OnStable   string `json:"on_stable"` // as in "0 of 100"
 }
 
-// Tolerated returns the difference that Coverage begins with, if any.
-func (a Assessment) Tolerated() (_ Tolerated, found bool) {
-	m := toleratedPattern.FindStringSubmatch(a.Coverage)
-	if m == nil {
-		return Tolerated{}, false
-	}
-	return Tolerated{Difference: m[1], OnCanary: m[2], OnStable: m[3]}, true
-}
-
-// describeTolerated describes the first proven difference below its margin, or returns "". The whole
-// service comes before its routes, and a worse symptom before a milder one.
-func describeTolerated(c *donav1.Comparison, stableName string) string {
+// findTolerated returns the first one. The whole service comes before its routes, and a worse symptom
+// before a milder one.
+func findTolerated(c *donav1.Comparison) Tolerated {
 	for _, t := range append([]*donav1.ComparedTraffic{c.GetAll(), c.GetUnidentified()}, c.GetRoutes()...) {
 		for s := range classify.None {
 			periods := controlled(t)
@@ -46,10 +33,14 @@ func describeTolerated(c *donav1.Comparison, stableName string) string {
 			}
 			onCanary, ofCanary := affectedRequests(periods, s, (*donav1.ComparedPeriod).GetCanary)
 			onStable, ofStable := affectedRequests(periods, s, (*donav1.ComparedPeriod).GetStable)
-			return fmt.Sprintf(toleratedFormat, stableName, difference(s, t.GetRoute()), onCanary, ofCanary, onStable, ofStable)
+			return Tolerated{
+				Difference: difference(s, t.GetRoute()),
+				OnCanary:   fmt.Sprintf("%d of %d requests", onCanary, ofCanary),
+				OnStable:   fmt.Sprintf("%d of %d", onStable, ofStable),
+			}
 		}
 	}
-	return ""
+	return Tolerated{}
 }
 
 // provenBelowMargin requires the same evidence as a rollback.

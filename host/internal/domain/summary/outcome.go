@@ -154,8 +154,8 @@ func (in *Input) promotion() *finding {
 
 // noteTolerated puts a proven difference below its margin in the headline, after the version's state.
 func (in *Input) noteTolerated(f *finding, state string) {
-	t, found := in.assessment().Tolerated()
-	if !found {
+	t := in.assessment().Tolerated
+	if t.Difference == "" {
 		return
 	}
 	symptom, route := splitDifference(t.Difference)
