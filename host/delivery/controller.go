@@ -192,8 +192,9 @@ func (s *start) sort(err error) error {
 func (c *Controller) try(ctx context.Context, service string, durability store.Durability, begin *start, rollout **donav1.StartRolloutRequest) error {
 	var after *statev1.DeploymentState
 	var event Event
+	var returned func()
 	err := c.o.Store.Update(ctx, durability, func(tx store.Tx) error {
-		after, event, *rollout = nil, None, nil
+		after, event, returned, *rollout = nil, None, nil, nil
 		s, err := c.scene(tx, service)
 		if err != nil {
 			return err
@@ -227,11 +228,19 @@ func (c *Controller) try(ctx context.Context, service string, durability store.D
 				return err
 			}
 		}
+		if d.Event == Return {
+			if d, returned, err = c.returnToStandby(tx, s, d); err != nil || returned != nil {
+				return err
+			}
+		}
 		after, event = nextRecord(s.record, d, s.now), d.Event
 		return c.commit(tx, s, d, after, c.actor())
 	})
 	if err == nil {
 		c.took(event, after)
+		if returned != nil {
+			returned()
+		}
 		if event == Begin {
 			begin.rollout.Committed()
 		}
@@ -292,6 +301,10 @@ func (c *Controller) scene(tx store.ReadTx, service string) (*scene, error) {
 	}
 	e := &s.evidence
 	e.Rollout, e.RolloutEnd, e.RolloutWhy = status.GetId(), endOf(rollout.Phase(status.GetState())), clip(status.GetReason())
+	if s.state.onTrial() {
+		e.Holder = status.GetStableVariant()
+		return s, c.addTrial(tx, s)
+	}
 	if s.state.Phase == Running {
 		return s, nil
 	}
@@ -362,8 +375,7 @@ func (c *Controller) switchTraffic(tx store.Tx, d *statev1.DeploymentState, spli
 		Service: d.GetService(), CanaryVariant: d.GetVariant(), StableVariant: split[1].Variant,
 		StandbySeconds: d.GetSpec().StandbySeconds, MinCapacityPercent: d.GetSpec().MinCapacityPercent,
 	}, fmt.Sprintf("%s deployment of %s", strategyName(d.GetSpec().GetStrategy()), d.GetSpec().GetReleaseId()))
-	if err == nil && d.GetSpec().GetStrategy() == donav1.StartDeploymentRequest_STRATEGY_RECREATE && d.GetSpec().StandbySeconds == nil {
-		// Operators choose recreate when the previous version must not serve again by itself.
+	if err == nil && !keepsStandby(d) {
 		err = c.o.Plane.PutWeights(tx, d.GetService(), []*donav1.VariantWeight{{Variant: d.GetVariant(), Weight: 100}, {Variant: split[1].Variant}}, rolloutID)
 	}
 	return rolloutID, err

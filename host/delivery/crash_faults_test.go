@@ -64,14 +64,14 @@ func TestCrashPoints(t *testing.T) {
 	)
 	for _, c := range []struct {
 		strategy, point string
-		found, then     donav1.Deployment_State // after the crash, and after three ticks
+		found, then     donav1.Deployment_State // after the crash, and after it has settled
 	}{
 		{"RECREATE", "delivery.before-step:1", waiting, succeeded},
 		{"RECREATE", "delivery.inside-step:1", waiting, succeeded},
-		{"RECREATE", "delivery.after-step:1", succeeded, succeeded},
+		{"RECREATE", "delivery.after-step:1", running, succeeded},
 		{"BLUE_GREEN", "delivery.before-step:1", waiting, succeeded},
 		{"BLUE_GREEN", "delivery.inside-step:1", waiting, succeeded},
-		{"BLUE_GREEN", "delivery.after-step:1", succeeded, succeeded},
+		{"BLUE_GREEN", "delivery.after-step:1", running, succeeded},
 		{"CANARY", "delivery.before-step:1", waiting, running},
 		{"CANARY", "delivery.inside-step:1", waiting, running},
 		{"CANARY", "delivery.after-step:1", running, running},
@@ -92,6 +92,9 @@ func TestCrashPoints(t *testing.T) {
 			w.endpoints("v2", "eu", 1) // soft, and lost with the process: it registers again
 			for range 3 {
 				w.tick()
+			}
+			if c.then == succeeded {
+				w.awaitTrial()
 			}
 			w.whole(c.then)
 			if c.then == running {
@@ -119,7 +122,8 @@ func (w *world) whole(state donav1.Deployment_State) {
 	strategy := w.deployments()[0].Strategy
 	live := state == donav1.Deployment_STATE_WAITING || state == donav1.Deployment_STATE_RUNNING
 	want := "v2=100 v1=0"
-	if state != donav1.Deployment_STATE_SUCCEEDED {
+	onTrial := state == donav1.Deployment_STATE_RUNNING && strategy != canary
+	if state != donav1.Deployment_STATE_SUCCEEDED && !onTrial {
 		want = "v2=0 v1=100"
 	}
 	weights := w.weights()

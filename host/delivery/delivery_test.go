@@ -203,15 +203,19 @@ func TestRecreate(t *testing.T) {
 	}
 	w.endpoints("v2", "us", 1)
 	w.tick()
-	w.is(donav1.Deployment_STATE_SUCCEEDED, "all traffic goes to v2")
+	w.is(donav1.Deployment_STATE_RUNNING, "all traffic goes to v2")
 	if w.weights() != "v2=100 v1=0" {
 		t.Errorf("the weights are %s", w.weights())
 	}
 	key := "svc/" + svc + "/deployment/" + d.Id
-	for _, other := range []string{"svc/" + svc + "/weights", "svc/" + svc + "/head", "audit/" + svc + "/head", "svc/" + svc + "/delivery"} {
+	for _, other := range []string{"svc/" + svc + "/weights", "svc/" + svc + "/head", "audit/" + svc + "/head"} {
 		if w.version(other) != w.version(key) {
 			t.Errorf("%s has revision %d, the deployment %d", other, w.version(other), w.version(key))
 		}
+	}
+	w.awaitTrial()
+	if w.version("svc/"+svc+"/delivery") != w.version(key) || w.version("audit/"+svc+"/head") != w.version(key) {
+		t.Error("the end was not one transaction")
 	}
 	if got := w.kinds(); got != "artifact.register release.create deployment.start rollout.start rollout.promote deployment.end" {
 		t.Errorf("the chain is %s", got)
@@ -236,7 +240,9 @@ func TestBlueGreen(t *testing.T) {
 	w.is(donav1.Deployment_STATE_WAITING, "no eligible endpoint of v2")
 	w.endpoints("v2", "eu", 2)
 	w.tick()
-	w.is(donav1.Deployment_STATE_SUCCEEDED, "v1 is at 0")
+	w.is(donav1.Deployment_STATE_RUNNING, "v1 is at 0")
+	w.awaitTrial()
+	w.is(donav1.Deployment_STATE_SUCCEEDED, "has had no requests")
 	if w.weights() != "v2=100 v1=0" {
 		t.Errorf("the weights are %s", w.weights())
 	}
@@ -253,6 +259,7 @@ func TestBlueGreen(t *testing.T) {
 	back := w.release("1", "v1")
 	w.start(deployment(back, blueGreen))
 	w.tick()
+	w.awaitTrial()
 	w.is(donav1.Deployment_STATE_SUCCEEDED, "")
 	if w.weights() != "v1=100 v2=0" {
 		t.Errorf("the weights are %s", w.weights())
@@ -595,6 +602,9 @@ func TestTwoHosts(t *testing.T) {
 			})
 		}
 		all.Wait()
+		if strategy != canary {
+			w.awaitTrial()
+		}
 		want := "deployment.start rollout.start rollout.promote deployment.end"
 		if strategy == canary {
 			want = "deployment.start rollout.start"

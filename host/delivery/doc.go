@@ -3,7 +3,8 @@
 //
 // An artifact is a build with its digest. A release binds an artifact to a variant and a
 // configuration. Both are immutable. A deployment waits for the variant's endpoints to
-// register, then shifts traffic by its strategy. The host never starts the application.
+// register, then shifts traffic by its strategy. One that switches all traffic succeeds when
+// its first requests have worked. The host never starts the application.
 //
 // [Step] is a pure function of a deployment, the service's state and the time. Every second,
 // the Controller commits its decision for each live deployment in one transaction with the new

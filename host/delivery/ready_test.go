@@ -38,6 +38,9 @@ func (w *world) deregister(variant string, n int) {
 func (w *world) tickTo(state donav1.Deployment_State, reason, weights string) {
 	w.t.Helper()
 	w.tick()
+	if state == stateSucceeded {
+		w.awaitTrial()
+	}
 	w.is(state, reason)
 	if got := w.weights(); got != weights {
 		w.t.Fatalf("weights are %s, want %s", got, weights)
@@ -140,6 +143,7 @@ func TestEndpointsThatPredateADeployment(t *testing.T) {
 			w.clock.advance(time.Second)
 			w.start(deployment(release, blueGreen))
 			w.tick()
+			w.awaitTrial()
 			w.is(c.want, "")
 		})
 	}

@@ -21,7 +21,10 @@ import (
 // defaultReadySeconds is how long a deployment waits that does not say.
 const defaultReadySeconds = 600
 
-const canary = donav1.StartDeploymentRequest_STRATEGY_CANARY
+const (
+	canary   = donav1.StartDeploymentRequest_STRATEGY_CANARY
+	recreate = donav1.StartDeploymentRequest_STRATEGY_RECREATE
+)
 
 // checkStart refuses a request that no state could make right.
 func checkStart(req *donav1.StartDeploymentRequest) (svc string, number uint64, err error) {
@@ -199,14 +202,14 @@ func specOf(req *donav1.StartDeploymentRequest, release *donav1.Release) (*donav
 	return spec, nil
 }
 
-// replace ends the live deployment to make room for another, if it has moved
-// nothing yet.
+// replace ends the live deployment to make room for another, unless its rollout is
+// shifting traffic.
 func (c *Controller) replace(tx store.Tx, svc, by, actor string) (*statev1.DeploymentState, error) {
 	s, err := c.scene(tx, svc)
 	if err != nil {
 		return nil, err
 	}
-	if s.state.Phase == Running {
+	if s.state.Phase == Running && !s.state.onTrial() {
 		return nil, &refusal.Error{Kind: refusal.Precondition, Field: "release_id", Text: fmt.Sprintf(
 			"belongs to service %s, whose deployment %s (%s) is shifting traffic: wait for it, or abort its rollout %s", svc, s.state.ID, limits.Quote(s.record.GetSpec().GetReleaseId()), s.state.Rollout)}
 	}
@@ -301,7 +304,8 @@ func (c *Controller) pin(tx store.Tx, svc, variant string, spec *donav1.StartDep
 	if err != nil {
 		return "", err
 	}
-	if len(w.GetWeights()) > 0 {
+	overruled := w.GetImplicit() && spec.GetStrategy() == canary // by its stable variant
+	if len(w.GetWeights()) > 0 && !overruled {
 		if stays, err = c.holder(tx, svc); stays == variant {
 			stays = ""
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -14,10 +15,10 @@ type Phase uint8
 // The phases of a deployment. The first two are live; the others are ends.
 const (
 	Waiting    Phase = iota + 1 // for endpoints of the release's variant; no traffic moves
-	Running                     // its rollout moves the traffic
+	Running                     // its rollout moves the traffic, or its first requests are evaluated
 	Succeeded                   // the variant has all traffic
 	Failed                      // it has not, for want of endpoints or because somebody decided so
-	RolledBack                  // its rollout measured that the variant is worse
+	RolledBack                  // the variant proved worse
 )
 
 var phaseNames = [...]string{"UNSPECIFIED", "WAITING", "RUNNING", "SUCCEEDED", "FAILED", "ROLLED_BACK"}
@@ -50,7 +51,7 @@ type State struct {
 	ID       string
 	Plan     Plan
 	Phase    Phase
-	Waited   time.Duration // ticked while WAITING
+	Waited   time.Duration // ticked while WAITING, and then since the switch
 	LastTick time.Time
 	Rollout  string // the rollout that moves or moved its traffic
 	Reason   string // why this phase; one line
@@ -68,6 +69,10 @@ type Evidence struct {
 	Rollout    string // the service's newest rollout; empty = it never had one
 	RolloutEnd End    // how that one ended; NotEnded while it lives
 	RolloutWhy string
+
+	// After a switch:
+	Trial   verdict.TrialResult
+	Standby bool // Holder may take the traffic back
 }
 
 // End is how a rollout ended, as far as a deployment is concerned.
@@ -95,7 +100,8 @@ type Event string
 const (
 	None   Event = ""
 	Begin  Event = "begin"  // CANARY: its rollout begins in the same transaction
-	Switch Event = "switch" // traffic moves to the variant, and that is the end
+	Switch Event = "switch" // all traffic moves to the variant
+	Return Event = "return" // its first requests have failed, so the traffic moves back
 	Finish Event = "finish" // an end that moves nothing
 )
 
@@ -116,21 +122,28 @@ func Step(s State, e Evidence, now time.Time) Decision {
 	d := Decision{Next: s}
 	switch {
 	case !s.Phase.Live():
-	case s.Phase == Running:
+	case s.Phase == Running && !s.onTrial():
 		d.follow(s, e)
 	case e.Replaced != "":
 		d.finish(Failed, "deployment "+e.Replaced+" superseded it")
+	case s.onTrial():
+		d.Next.Waited, d.Next.LastTick = s.waitedBy(now), now
+		d.follow(s, e)
 	default:
 		d.wait(s, e, now)
 	}
 	return d
 }
 
+// waitedBy adds the time since the last tick.
+func (s State) waitedBy(now time.Time) time.Duration {
+	return s.Waited + min(maxTick, max(0, now.Sub(s.LastTick)))
+}
+
 // wait counts the time and goes on when everything is there.
 func (d *Decision) wait(s State, e Evidence, now time.Time) {
 	n := &d.Next
-	n.Waited += min(maxTick, max(0, now.Sub(s.LastTick)))
-	n.LastTick = now
+	n.Waited, n.LastTick = s.waitedBy(now), now
 	switch {
 	case len(e.Missing) == 0 && e.Blocked != "":
 		d.finish(Failed, e.Blocked)
@@ -162,7 +175,8 @@ func (d *Decision) move(e Evidence) {
 	d.Event = Switch
 	d.Weights = []Weight{{p.Variant, 100}}
 	if e.Holder != "" && e.Holder != p.Variant {
-		d.Next.Reason += "; " + e.Holder + " is at 0"
+		d.Next.Phase, d.Next.Waited = Running, 0
+		d.Next.Reason += "; " + e.Holder + " is at 0; waiting for the first requests to work"
 		d.Weights = append(d.Weights, Weight{e.Holder, 0})
 	}
 }
@@ -178,6 +192,8 @@ func (d *Decision) follow(s State, e Evidence) {
 	switch {
 	case e.Rollout != s.Rollout:
 		d.finish(Failed, "rollout "+s.Rollout+" is no longer the service's latest, and its outcome is unknown")
+	case e.RolloutEnd == Promoted && s.onTrial():
+		d.trial(s, e)
 	case e.RolloutEnd == Promoted:
 		d.finish(Succeeded, because("was promoted"))
 	case e.RolloutEnd == Worse:

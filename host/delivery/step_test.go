@@ -67,15 +67,15 @@ func TestStep(t *testing.T) {
 		split  string
 		reason string // in it
 	}{
-		{"RECREATE ready", waiting(recreate), ready, delivery.Switch, delivery.Succeeded, "v2=100 v1=0", "all traffic goes to v2"},
+		{"RECREATE ready", waiting(recreate), ready, delivery.Switch, delivery.Running, "v2=100 v1=0", "all traffic goes to v2"},
 		{"RECREATE ready, nothing served", waiting(recreate), none, delivery.Switch, delivery.Succeeded, "v2=100", "v2"},
 		{"RECREATE not ready", waiting(recreate), missing, delivery.None, delivery.Waiting, "", "no endpoint of v2 in eu"},
 		{"RECREATE not ready, blocked", waiting(recreate), both, delivery.None, delivery.Waiting, "", "no endpoint of v2 in eu"},
 		{"RECREATE blocked", waiting(recreate), blocked, delivery.Finish, delivery.Failed, "", "a rollout is in progress"},
 		{"RECREATE too late", late(waiting(recreate)), missing, delivery.Finish, delivery.Failed, "", "not ready within 10s: no endpoint of v2 in eu"},
-		{"RECREATE ready at the last moment", late(waiting(recreate)), ready, delivery.Switch, delivery.Succeeded, "v2=100 v1=0", ""},
+		{"RECREATE ready at the last moment", late(waiting(recreate)), ready, delivery.Switch, delivery.Running, "v2=100 v1=0", ""},
 		{"RECREATE replaced", waiting(recreate), replaced, delivery.Finish, delivery.Failed, "", "deployment d2 superseded it"},
-		{"BLUE_GREEN ready", waiting(blueGreen), ready, delivery.Switch, delivery.Succeeded, "v2=100 v1=0", "v1 is at 0"},
+		{"BLUE_GREEN ready", waiting(blueGreen), ready, delivery.Switch, delivery.Running, "v2=100 v1=0", "v1 is at 0"},
 		{"BLUE_GREEN ready, nothing served", waiting(blueGreen), none, delivery.Switch, delivery.Succeeded, "v2=100", ""},
 		{"BLUE_GREEN ready, it serves already", waiting(blueGreen), delivery.Evidence{Holder: "v2"}, delivery.Switch, delivery.Succeeded, "v2=100", ""},
 		{"BLUE_GREEN not ready", waiting(blueGreen), missing, delivery.None, delivery.Waiting, "", "eu"},
@@ -180,6 +180,7 @@ func TestStepProperties(t *testing.T) {
 			}
 			if d.Event == delivery.Switch {
 				checkSplit(t, d)
+				n.Rollout = "r1" // as the controller does
 			}
 			if d.Event == delivery.Begin {
 				if strategy != canary {
@@ -187,7 +188,7 @@ func TestStepProperties(t *testing.T) {
 				}
 				n.Rollout = "r1" // as the controller does
 			}
-			if n.Phase == delivery.RolledBack && d.Event != delivery.None && (strategy != canary || e.RolloutEnd != delivery.Worse) {
+			if n.Phase == delivery.RolledBack && d.Event != delivery.None && e.RolloutEnd != delivery.Worse {
 				t.Fatalf("rolled back by %+v", e)
 			}
 			if n.Phase == delivery.Failed && s.Phase == delivery.Waiting && e.Replaced == "" && e.Blocked == "" && most < s.Plan.Timeout {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"github.com/dodona-project/dodona/host/internal/domain/variants"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -15,6 +16,20 @@ func (c *Controller) Switch(tx store.Tx, actor string, spec *donav1.StartRollout
 		Service: spec.GetService(), CanaryVariant: spec.GetCanaryVariant(), StableVariant: spec.GetStableVariant(),
 		StandbySeconds: spec.StandbySeconds, MinCapacityPercent: spec.MinCapacityPercent,
 	}, reason)
+}
+
+// UndoSwitch rolls back the service's latest rollout, a switch, inside tx, which must be durable. Call
+// committed after tx commits. It is nil if the standby cannot take the traffic, and nothing has changed.
+func (c *Controller) UndoSwitch(tx store.Tx, service, standby, reason string) (committed func(), err error) {
+	breach := variants.Breach{Reason: reason, Cause: donav1.RolloutStatus_CAUSE_BREACH_AFTER_PROMOTION}
+	after, err := actions{c}.RollBackTo(tx, service, standby, variants.Return{UndoLatest: true}, breach)
+	if err != nil || after == nil {
+		return nil, err
+	}
+	return func() {
+		c.took(service, Rollback, after)
+		c.again()
+	}, nil
 }
 
 // switchTo is Switch with all of spec's settings except its steps, which it sets.

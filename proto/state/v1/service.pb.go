@@ -471,6 +471,7 @@ type Cell struct {
 	Region        string                 `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
 	Live          uint32                 `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`
 	EmptySinceMs  int64                  `protobuf:"varint,4,opt,name=empty_since_ms,json=emptySinceMs,proto3" json:"empty_since_ms,omitempty"` // store clock; 0 while live > 0
+	BesideOthers  bool                   `protobuf:"varint,5,opt,name=beside_others,json=besideOthers,proto3" json:"beside_others,omitempty"`   // it has been live together with another variant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -531,6 +532,13 @@ func (x *Cell) GetEmptySinceMs() int64 {
 		return x.EmptySinceMs
 	}
 	return 0
+}
+
+func (x *Cell) GetBesideOthers() bool {
+	if x != nil {
+		return x.BesideOthers
+	}
+	return false
 }
 
 // svc/<service>/ep/<id>; index svc/<service>/ep.
@@ -1661,6 +1669,7 @@ type VariantRecord struct {
 	Cause              v1.VariantStatus_Cause   `protobuf:"varint,22,opt,name=cause,proto3,enum=dona.v1.VariantStatus_Cause" json:"cause,omitempty"`                     // of reason, after an abort
 	FailingSymptomName string                   `protobuf:"bytes,23,opt,name=failing_symptom_name,json=failingSymptomName,proto3" json:"failing_symptom_name,omitempty"` // of failing_symptom, such as "slow"; empty = unknown
 	Rates              *FailureRates            `protobuf:"bytes,30,opt,name=rates,proto3" json:"rates,omitempty"`                                                       // a standby; absent = unknown
+	Barred             string                   `protobuf:"bytes,31,opt,name=barred,proto3" json:"barred,omitempty"`                                                     // why a replaced variant gets no request until it has traffic again; empty = it may
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -1861,6 +1870,13 @@ func (x *VariantRecord) GetRates() *FailureRates {
 		return x.Rates
 	}
 	return nil
+}
+
+func (x *VariantRecord) GetBarred() string {
+	if x != nil {
+		return x.Barred
+	}
+	return ""
 }
 
 // FailureRates compares a standby's failures before the promotion with those of its successor.
@@ -2221,6 +2237,7 @@ type Weights struct {
 	Weights       []*v1.VariantWeight    `protobuf:"bytes,1,rep,name=weights,proto3" json:"weights,omitempty"`
 	RolloutId     string                 `protobuf:"bytes,2,opt,name=rollout_id,json=rolloutId,proto3" json:"rollout_id,omitempty"` // whose they are; empty = none
 	Proportional  bool                   `protobuf:"varint,3,opt,name=proportional,proto3" json:"proportional,omitempty"`           // snapshots limit the first variant to its share of the endpoints
+	Implicit      bool                   `protobuf:"varint,4,opt,name=implicit,proto3" json:"implicit,omitempty"`                   // nobody chose them: the host set them to hold a new variant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2272,6 +2289,13 @@ func (x *Weights) GetRolloutId() string {
 func (x *Weights) GetProportional() bool {
 	if x != nil {
 		return x.Proportional
+	}
+	return false
+}
+
+func (x *Weights) GetImplicit() bool {
+	if x != nil {
+		return x.Implicit
 	}
 	return false
 }
@@ -2395,8 +2419,9 @@ type Policy struct {
 	Policy *v1.ServicePolicy      `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
 	// The latest change of residency or cross_boundary: snapshots with a higher version have it.
 	RuleAfterVersion uint64 `protobuf:"varint,2,opt,name=rule_after_version,json=ruleAfterVersion,proto3" json:"rule_after_version,omitempty"`
-	RuleMs           int64  `protobuf:"varint,3,opt,name=rule_ms,json=ruleMs,proto3" json:"rule_ms,omitempty"`                // its time, by the store's clock
-	ExceptionMs      int64  `protobuf:"varint,4,opt,name=exception_ms,json=exceptionMs,proto3" json:"exception_ms,omitempty"` // when cross_boundary last changed
+	RuleMs           int64  `protobuf:"varint,3,opt,name=rule_ms,json=ruleMs,proto3" json:"rule_ms,omitempty"`                   // its time, by the store's clock
+	ExceptionMs      int64  `protobuf:"varint,4,opt,name=exception_ms,json=exceptionMs,proto3" json:"exception_ms,omitempty"`    // when cross_boundary last changed
+	HoldDisabled     bool   `protobuf:"varint,5,opt,name=hold_disabled,json=holdDisabled,proto3" json:"hold_disabled,omitempty"` // a user has set hold_new_variants to false, which is also its value when unset
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2457,6 +2482,13 @@ func (x *Policy) GetExceptionMs() int64 {
 		return x.ExceptionMs
 	}
 	return 0
+}
+
+func (x *Policy) GetHoldDisabled() bool {
+	if x != nil {
+		return x.HoldDisabled
+	}
+	return false
 }
 
 // svc/<service>/plan: what the strategy compiled last and the host accepted.
@@ -2872,12 +2904,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\x0e2\x0f.dona.v1.ReasonR\x06reason\x12%\n" +
 	"\x0econfig_version\x18\x03 \x01(\x04R\rconfigVersion\x12\x18\n" +
 	"\aseconds\x18\x04 \x03(\x03R\aseconds\x12\x16\n" +
-	"\x06counts\x18\x05 \x03(\x04R\x06counts\"r\n" +
+	"\x06counts\x18\x05 \x03(\x04R\x06counts\"\x97\x01\n" +
 	"\x04Cell\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\rR\x04live\x12$\n" +
-	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\"\xc3\x04\n" +
+	"\x0eempty_since_ms\x18\x04 \x01(\x03R\femptySinceMs\x12#\n" +
+	"\rbeside_others\x18\x05 \x01(\bR\fbesideOthers\"\xc3\x04\n" +
 	"\rEndpointState\x12-\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x11.dona.v1.EndpointR\bendpoint\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.state.v1.EndpointState.LabelsEntryR\x06labels\x12\x1a\n" +
@@ -3006,7 +3039,7 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\bown_gate\x18\n" +
 	" \x01(\bR\aownGate\x12\x18\n" +
 	"\auntried\x18\v \x01(\rR\auntried\x12'\n" +
-	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExampleJ\x04\b\a\x10\b\"\xe4\a\n" +
+	"\x0funtried_example\x18\f \x01(\tR\x0euntriedExampleJ\x04\b\a\x10\b\"\xfc\a\n" +
 	"\rVariantRecord\x12\x18\n" +
 	"\avariant\x18\x01 \x01(\tR\avariant\x123\n" +
 	"\x05stage\x18\x02 \x01(\x0e2\x1d.state.v1.VariantRecord.StageR\x05stage\x128\n" +
@@ -3034,7 +3067,8 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x11failures_accepted\x18\x15 \x01(\bR\x10failuresAccepted\x122\n" +
 	"\x05cause\x18\x16 \x01(\x0e2\x1c.dona.v1.VariantStatus.CauseR\x05cause\x120\n" +
 	"\x14failing_symptom_name\x18\x17 \x01(\tR\x12failingSymptomName\x12,\n" +
-	"\x05rates\x18\x1e \x01(\v2\x16.state.v1.FailureRatesR\x05rates\"X\n" +
+	"\x05rates\x18\x1e \x01(\v2\x16.state.v1.FailureRatesR\x05rates\x12\x16\n" +
+	"\x06barred\x18\x1f \x01(\tR\x06barred\"X\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTAGE_WAITING\x10\x01\x12\x12\n" +
@@ -3074,12 +3108,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\x04info\x18\x02 \x01(\v2\x11.dona.v1.FlagInfoR\x04info\x12!\n" +
 	"\flists_sha256\x18\x03 \x01(\fR\vlistsSha256\x12\x19\n" +
 	"\x05lists\x18\x04 \x01(\fH\x00R\x05lists\x88\x01\x01B\b\n" +
-	"\x06_lists\"~\n" +
+	"\x06_lists\"\x9a\x01\n" +
 	"\aWeights\x120\n" +
 	"\aweights\x18\x01 \x03(\v2\x16.dona.v1.VariantWeightR\aweights\x12\x1d\n" +
 	"\n" +
 	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\"\n" +
-	"\fproportional\x18\x03 \x01(\bR\fproportional\"F\n" +
+	"\fproportional\x18\x03 \x01(\bR\fproportional\x12\x1a\n" +
+	"\bimplicit\x18\x04 \x01(\bR\bimplicit\"F\n" +
 	"\n" +
 	"Quarantine\x128\n" +
 	"\bvariants\x18\x01 \x03(\v2\x1c.state.v1.QuarantinedVariantR\bvariants\"\x80\x01\n" +
@@ -3088,12 +3123,13 @@ const file_state_v1_service_proto_rawDesc = "" +
 	"\n" +
 	"rollout_id\x18\x02 \x01(\tR\trolloutId\x12\x19\n" +
 	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa2\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xc7\x01\n" +
 	"\x06Policy\x12.\n" +
 	"\x06policy\x18\x01 \x01(\v2\x16.dona.v1.ServicePolicyR\x06policy\x12,\n" +
 	"\x12rule_after_version\x18\x02 \x01(\x04R\x10ruleAfterVersion\x12\x17\n" +
 	"\arule_ms\x18\x03 \x01(\x03R\x06ruleMs\x12!\n" +
-	"\fexception_ms\x18\x04 \x01(\x03R\vexceptionMs\"^\n" +
+	"\fexception_ms\x18\x04 \x01(\x03R\vexceptionMs\x12#\n" +
+	"\rhold_disabled\x18\x05 \x01(\bR\fholdDisabled\"^\n" +
 	"\tPlanState\x12!\n" +
 	"\x04plan\x18\x01 \x01(\v2\r.dona.v1.PlanR\x04plan\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12\x1a\n" +
