@@ -61,7 +61,9 @@ func (s *syncServer) SyncVariants(ctx context.Context, req *donav1.SyncVariantsR
 	case req.ShareLimit > fullShare:
 		return nil, refusal.Field("share_limit", "must be at most %d, got %d", fullShare, req.ShareLimit)
 	}
-	return s.c.Rollouts.SyncVariants(ctx, actor(ctx), req, func(tx store.Tx) error { return s.c.Plane.DefaultToAutomatic(tx, req.Service, actor(ctx)) })
+	return s.c.Rollouts.SyncVariants(ctx, actor(ctx), req, func(tx store.Tx) error {
+		return s.c.Plane.DefaultToAutomatic(tx, req.Service, actor(ctx), req.Stable.Name, req.Canary.GetName())
+	})
 }
 
 func checkVariant(field string, v *donav1.SyncedVariant) error {

@@ -32,6 +32,7 @@ type Snapshot struct {
 	fresh     int  // encoded bytes that no earlier snapshot holds
 	damage    []string
 	degraded  string // how last-resort routing is in use; empty if it is not
+	withheld  bool   // a variant that has never served is kept out of the last resort
 
 	// watched replaces this snapshot for watchers while only unhealthy or terminating
 	// endpoints are left. It lists them as eligible, for clients that ignore LastResort.

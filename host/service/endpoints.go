@@ -70,7 +70,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 		return refusal.New(refusal.AlreadyExists, "a controller and another registrant both use this endpoint ID; choose another ID")
 	}
 	if beat.AutoRollout {
-		if err := p.createAutomatic(tx, lease); err != nil {
+		if err := p.registerAutomatic(tx, lease, beat); err != nil {
 			return err
 		}
 	}
@@ -144,6 +144,7 @@ func (p *Plane) putEndpoint(tx store.Tx, lease, previous *statev1.Lease, beat *d
 	}
 	c := endpointChange(was, next)
 	c.recount = damaged
+	c.running = beat.Reconnected || from.after == 0 // the latter: a controller lists a service for the first time
 	if err := p.touch(tx, lease.Scope, c); err != nil {
 		return err
 	}
@@ -233,7 +234,9 @@ func endpointChange(from, to *statev1.EndpointState) change {
 	}
 	// What clients must stop using soon, they hear of soon.
 	c.removal = live(from) && !live(to) || lastResortCause(from) != 0 && lastResortCause(to) == 0 && !live(to)
-	c.arrival = live(to) && !live(from)
+	if live(to) && !live(from) {
+		c.arrival = to.Endpoint.Variant
+	}
 	c.cell = func(head *statev1.ServiceHead) {
 		if live(from) {
 			if at := cell(head, from.Endpoint.Variant, from.Endpoint.Region); at.Live > 0 {

@@ -71,7 +71,7 @@ func (p *Plane) addLastResort(tx store.ReadTx, s *Snapshot) error {
 	}
 	r := &donav1.LastResort{Endpoints: s.lastResortEndpoints(state.Silent)}
 	r.Variants = otherVariants(c, r.Endpoints)
-	if err := p.omitRetired(tx, c.Service, r); err != nil {
+	if err := p.omitUnfit(tx, s, r); err != nil {
 		return err
 	}
 	if w := configured.Weights; configured.RolloutId != "" && len(w) > 0 && (w[0].UnderAnalysis || w[0].Standby) {
@@ -113,17 +113,42 @@ func exclusionNote(c *donav1.ConfigSnapshot) (note string) {
 	return note
 }
 
-// omitRetired removes the variants whose instances were told to stop. If the split names
-// one, it does so at 0% without standby, which excludes it already.
-func (p *Plane) omitRetired(tx store.ReadTx, service string, r *donav1.LastResort) error {
+// omitUnfit removes the variants whose instances were told to stop and, while the split may recover,
+// those that have never served. If the split names a retired one, it does so at 0% without standby,
+// which excludes it already.
+func (p *Plane) omitUnfit(tx store.ReadTx, s *Snapshot, r *donav1.LastResort) error {
 	if len(r.Variants) == 0 {
 		return nil
 	}
-	history, err := p.VariantHistory(tx, service)
-	retired := retiredVariants(history)
-	r.Variants = slices.DeleteFunc(r.Variants, func(variant string) bool { return slices.Contains(retired, variant) })
-	r.Endpoints = slices.DeleteFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool { return slices.Contains(retired, e.Endpoint.Variant) })
+	history, err := p.VariantHistory(tx, s.Config.Service)
+	retired, trusted, mayRecover := retiredVariants(history), trustedVariants(history), s.splitMayRecover(r)
+	var unfit []string
+	for _, variant := range r.Variants {
+		held := mayRecover && !slices.Contains(trusted, variant)
+		if held || slices.Contains(retired, variant) {
+			unfit = append(unfit, variant)
+		}
+		s.withheld = s.withheld || held
+	}
+	r.Variants = slices.DeleteFunc(r.Variants, func(variant string) bool { return slices.Contains(unfit, variant) })
+	r.Endpoints = slices.DeleteFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool { return slices.Contains(unfit, e.Endpoint.Variant) })
 	return err
+}
+
+// splitMayRecover reports whether a variant of the split has an endpoint that is not deregistering. It
+// may be unhealthy, starting or silent.
+func (s *Snapshot) splitMayRecover(r *donav1.LastResort) bool {
+	c := s.Config
+	inSplit := func(e *donav1.Endpoint) bool {
+		return slices.ContainsFunc(c.Weights, func(w *donav1.VariantWeight) bool { return w.Variant == e.Variant })
+	}
+	registered := slices.ContainsFunc(s.stored, func(e *item[*donav1.Endpoint]) bool {
+		usable := (e.message.LbWeight > 0 || e.starting) && !e.misplaced
+		return usable && inSplit(e.message) && permitted(c, e.message)
+	})
+	return registered || slices.ContainsFunc(r.Endpoints, func(e *donav1.LastResortEndpoint) bool {
+		return e.Cause != donav1.LastResortEndpoint_CAUSE_TERMINATING && inSplit(e.Endpoint)
+	})
 }
 
 func equalWeights(a, b []*donav1.VariantWeight) bool {

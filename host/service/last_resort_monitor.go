@@ -225,7 +225,9 @@ func (m *LastResortMonitor) review(ctx context.Context) {
 func (m *LastResortMonitor) prune(ctx context.Context, name string, s *monitored) error {
 	obsolete := func(e *statev1.SilentEndpoint) bool {
 		ttl := silentTTL
-		if s.degraded() != "" || slices.Contains(s.unserved, e.Endpoint.GetRegion()) {
+		// A silent endpoint that serves nothing must not keep its held replacement waiting for a day.
+		needed := s.degraded() != "" && !s.snapshot.withheld
+		if needed || slices.Contains(s.unserved, e.Endpoint.GetRegion()) {
 			ttl = neededSilentTTL
 		}
 		return m.revoked(name, e.Identity, time.UnixMilli(e.RegisteredMs)) ||

@@ -86,16 +86,16 @@ func TestLastResort(t *testing.T) {
 	for _, c := range []struct{ steps, current, ignoring string }{
 		{"up a, up b, up c, weights standby, leave a", "b", "b"},
 		{"up a, up c, weights a, leave a", "c", "c"},
-		{"up a, up c, weights a, fail a", "c", "c"},
+		{"up c, up a, weights a, fail a", "c", "c"},
 		{"up a, up b, weights zero, leave a", "", ""},
 		{"up a, up b, weights zero, silent b, leave a", "", ""},
 		{"up a, up c, weights a, quarantine c, leave a", "", ""},
 		{"up a, fail a", "a", "a"},
 		{"up a, eject a", "a", "a"},
 		{"up a, eject a, drain a", "", ""},
-		{"up a, up b, fail a", "b", "b"},
+		{"up a, up b, weights none, fail a", "b", "b"},
 		{"up a, up c, weights a, leave a, fail c", "c", "c"},
-		{"up a, up b, silent a, fail b", "b", "b"},
+		{"up a, up b, weights none, silent a, fail b", "b", "b"},
 		{"terminate a", "a", "a"},
 		{"terminate a, stop a", "", ""},
 		{"up a, drain a", "", ""},
@@ -196,7 +196,7 @@ func TestLastResortMonitor(t *testing.T) {
 				t.Fatalf("warnings %q, want %q", warnings, alarm)
 			}
 		}
-		for _, step := range []string{"up a", "up b", "up c", "silent c"} {
+		for _, step := range []string{"up a", "up b", "weights none", "up c", "silent c"} {
 			w.act(step)
 		}
 		expect(59*time.Second, 1, "")

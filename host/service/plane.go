@@ -79,7 +79,8 @@ func leaseKey(service, endpoint string) string { return "lease/service/" + servi
 type change struct {
 	urgent     bool   // a rollback, kill switch, quarantine or residency change
 	removal    bool   // an endpoint ended or drains
-	arrival    bool   // an endpoint starts to serve
+	arrival    string // the variant of an endpoint that starts to serve
+	running    bool   // that endpoint may be older than those that serve, so it is not held
 	endpoint   string // the ID of the endpoint that changed, if any
 	endpoints  int
 	flags      int
@@ -128,6 +129,8 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 	if len(head.CookieKey) == 0 {
 		head.CookieKey = []byte(rand.Text()[:cookieKeyBytes])
 	}
+	noteCompany(&head)
+	fresh := !c.running && isNew(&head, c.arrival)
 	if c.cell != nil {
 		c.cell(&head)
 	}
@@ -156,10 +159,10 @@ func (p *Plane) touch(tx store.Tx, service string, c change) error {
 			return err
 		}
 	}
-	if err := store.Save(tx, headKey(service), &head); err != nil || !c.arrival {
+	if err := store.Save(tx, headKey(service), &head); err != nil || c.arrival == "" {
 		return err
 	}
-	return p.holdNewVariants(tx, service)
+	return p.holdArrival(tx, service, &head, c.arrival, fresh)
 }
 
 func (p *Plane) create(tx store.Tx, service string, head *statev1.ServiceHead) error {
@@ -345,13 +348,7 @@ func (p *Plane) Variants(tx store.ReadTx, service string) ([]string, error) {
 	if _, err := load(tx, headKey(service), &head); err != nil {
 		return nil, err
 	}
-	var variants []string
-	for _, c := range head.GetCells() { // sorted by variant
-		if c.Live > 0 && !slices.Contains(variants, c.Variant) {
-			variants = append(variants, c.Variant)
-		}
-	}
-	return variants, nil
+	return liveVariants(&head), nil
 }
 
 // LegalIn counts the endpoints of a variant in one region that are not draining,

@@ -52,12 +52,18 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 			return refusal.Field("probe_config", "requires a probe") // taken away meanwhile
 		}
 		changed := changedParts(old, next)
+		if req.HoldNewVariants != nil {
+			if holdSetting(record) == nil && !*req.HoldNewVariants {
+				changed = append(changed, "hold_new_variants")
+			}
+			record.HoldDisabled = !*req.HoldNewVariants
+		}
 		if len(changed) == 0 {
 			return nil
 		}
 		if auto, err := automatic(tx, req.Service); err != nil {
 			return err
-		} else if auto && old.HoldNewVariants && !next.HoldNewVariants {
+		} else if auto && req.HoldNewVariants != nil && record.HoldDisabled {
 			return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: "is required by automatic rollouts: turn off rollout.auto first"}
 		}
 		newRule := slices.Contains(changed, "residency") || slices.Contains(changed, "cross_boundary")
@@ -80,7 +86,7 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		}); err != nil {
 			return err
 		}
-		if err := p.holdNewVariants(tx, req.Service); err != nil {
+		if err := p.applyHoldSetting(tx, req.Service, record); err != nil {
 			return err
 		}
 		if away != nil {
@@ -108,8 +114,8 @@ func (p *Plane) SetPolicy(ctx context.Context, actor string, req *donav1.SetServ
 		if next.CrossBoundary {
 			detail["cross_boundary"] = "true"
 		}
-		if next.HoldNewVariants {
-			detail["hold_new_variants"] = "true"
+		if hold := holdSetting(record); hold != nil {
+			detail["hold_new_variants"] = fmt.Sprint(*hold)
 		}
 		return p.audit.Append(tx, req.Service, audit.Entry{Kind: "policy.set", Actor: actor, Detail: detail})
 	})

@@ -2,14 +2,12 @@ package service
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 
-	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
@@ -53,12 +51,6 @@ func failOver(c *donav1.ConfigSnapshot) {
 func (s *Snapshot) Warnings(stats []*donav1.VariantStats) (warnings []string) {
 	c := s.Config
 	serving := servingVariants(c)
-	if len(c.Weights) == 0 && len(serving) > 1 {
-		names := slices.Sorted(maps.Keys(serving))
-		warnings = append(warnings, fmt.Sprintf(
-			"%d variants (%s) receive traffic without analysis: start a rollout or set weights, and enable hold_new_variants in the policy",
-			len(names), strings.Join(names[:min(len(names), 8)], ", ")))
-	}
 	if allowed := c.GetResidency().GetAllowedRegions(); len(allowed) > 0 && len(serving) == 0 && len(c.Endpoints) > 0 {
 		warnings = append(warnings, "no endpoint can serve in the regions that the residency policy allows: "+strings.Join(allowed, ", "))
 	}
@@ -106,28 +98,6 @@ func (s *Snapshot) addressConflicts() (warnings []string) {
 
 func failedOver(variant string) string {
 	return fmt.Sprintf("traffic has failed over to %s because no variant with weight has an eligible endpoint", variant)
-}
-
-// holdNewVariants implements the policy of that name: a service without weights is
-// pinned to the variant that serves, so that later ones start without traffic.
-func (p *Plane) holdNewVariants(tx store.Tx, service string) error {
-	var policy statev1.Policy
-	if _, err := loadDerived(tx, policyKey(service), &policy); err != nil || !policy.GetPolicy().GetHoldNewVariants() {
-		return err
-	}
-	w, _, err := p.Weights(tx, service)
-	if err != nil || len(w.Weights) > 0 {
-		return err
-	}
-	variants, err := p.Variants(tx, service)
-	if err != nil || len(variants) == 0 {
-		return err
-	}
-	if len(variants) > 1 {
-		return &refusal.Error{Kind: refusal.Precondition, Field: "hold_new_variants", Text: fmt.Sprintf(
-			"cannot be enabled while %d variants of %s serve without weights: set weights or start a rollout first", len(variants), service)}
-	}
-	return p.PutWeights(tx, service, []*donav1.VariantWeight{{Variant: variants[0], Weight: 100}}, "")
 }
 
 // EligibleRegions lists the regions in which a variant has an eligible endpoint.

@@ -13,7 +13,7 @@ func TestWarnings(t *testing.T) {
 	stats := []*donav1.VariantStats{{Variant: "v2", Requests: 30, Errors: 30}}
 	for config, want := range map[string]string{
 		`weights{variant:"v1" weight:100}`: "",
-		``:                                 "without analysis",
+		``:                                 "",
 		`weights{variant:"v2" weight:100}`: "v2 failed most requests",
 		`weights{variant:"v3" weight:100}`: "v3 has weight but no eligible endpoint",
 		`residency{allowed_regions:"ue"}`:  "residency policy allows: ue",

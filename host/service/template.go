@@ -2,6 +2,10 @@ package service
 
 import (
 	"cmp"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/audit"
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
@@ -11,6 +15,7 @@ import (
 	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
+	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
 func templateKey(service string) string { return "svc/" + service + "/template" }
@@ -64,39 +69,91 @@ func automatic(tx store.ReadTx, service string) (bool, error) {
 	return template.Auto, err
 }
 
-// createAutomatic creates a lease's service with automatic rollouts. It leaves an existing
-// service unchanged.
-func (p *Plane) createAutomatic(tx store.Tx, lease *statev1.Lease) error {
-	if exists, err := p.Exists(tx, lease.Scope); err != nil || exists {
+// registerAutomatic turns on automatic rollouts at an endpoint's request. An endpoint of a release
+// gets its traffic from a deployment, which such a rollout would block.
+func (p *Plane) registerAutomatic(tx store.Tx, lease *statev1.Lease, beat *donav1.EndpointHeartbeat) error {
+	exists, err := p.Exists(tx, lease.Scope)
+	if err != nil || exists && beat.ReleaseId != "" {
 		return err
 	}
-	return p.makeAutomatic(tx, lease.Scope, cmp.Or(lease.Identity, p.host), "endpoint "+lease.Id+" created the service with automatic rollouts", 0)
+	if manual, err := p.routedManually(tx, lease.Scope, nil); err != nil || manual {
+		return err
+	}
+	if !beat.Reconnected {
+		if err := p.holdBeforeAutomatic(tx, lease.Scope, beat.Variant); err != nil {
+			return err
+		}
+	}
+	return p.makeAutomatic(tx, lease.Scope, cmp.Or(lease.Identity, p.host), "endpoint "+lease.Id+" turned on automatic rollouts", 0)
 }
 
-// DefaultToAutomatic turns on automatic rollouts for a service that has nothing but endpoints.
-func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string) error {
-	var head statev1.ServiceHead
-	if _, err := store.Load(tx, headKey(service), &head); err != nil || head.Configured {
+// DefaultToAutomatic turns on automatic rollouts for a controller, unless the service is routed
+// manually. The variants of its rolling update do not count as serving together.
+func (p *Plane) DefaultToAutomatic(tx store.Tx, service, actor string, updating ...string) error {
+	if manual, err := p.routedManually(tx, service, updating); err != nil || manual {
 		return err
 	}
 	return p.makeAutomatic(tx, service, actor, "a controller turned on automatic rollouts", rolling.DefaultEvidenceWaitSeconds)
 }
 
+// routedManually reports whether a service has rollout settings, a routing flag, or several variants
+// that serve or are meant to.
+func (p *Plane) routedManually(tx store.ReadTx, service string, updating []string) (bool, error) {
+	if template, err := tx.Get(templateKey(service)); err != nil || template.Exists() {
+		return true, err
+	}
+	policy, policyErr := policyRecord(tx, service)
+	flags, flagsErr := storedFlags(tx, service)
+	weights, _, weightsErr := p.Weights(tx, service)
+	serving, err := p.Variants(tx, service)
+	if len(weights.Weights) > 0 {
+		serving = nil
+	}
+	for _, w := range weights.Weights {
+		if w.Weight+w.BasisPoints > 0 {
+			serving = append(serving, w.Variant)
+		}
+	}
+	others := slices.DeleteFunc(slices.Clone(serving), func(variant string) bool { return slices.Contains(updating, variant) })
+	several := len(serving) > 1 && len(others) > 0
+	err = cmp.Or(err, policyErr, flagsErr, weightsErr)
+	if errors.Is(err, store.ErrDamaged) { // that must not keep an endpoint from registering
+		return true, nil
+	}
+	return several || policy.GetHoldDisabled() || slices.ContainsFunc(flags, flagrule.Routes), err
+}
+
+// makeAutomatic keeps the rest of the service's policy.
 func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, evidenceWaitSeconds uint32) error {
 	template := initialTemplate()
 	template.Service, template.EvidenceWaitSeconds = service, evidenceWaitSeconds
-	policy := &donav1.ServicePolicy{HoldNewVariants: true, UpstreamTimeoutMs: uint32(upstreamtimeout.Initial.Milliseconds())}
+	changed := []string{"policy", "rollout"}
+	exists, existsErr := p.Exists(tx, service)
+	policy, err := policyRecord(tx, service)
+	if err := cmp.Or(existsErr, err); err != nil {
+		return err
+	}
+	if !exists {
+		changed = append(changed, "service")
+	}
+	if proto.Size(policy) == 0 { // the proxies of the previous release have a shorter default
+		policy.Policy.UpstreamTimeoutMs = uint32(upstreamtimeout.Initial.Milliseconds())
+	}
+	policy.Policy.HoldNewVariants = true
 	if err := p.PutRolloutTemplate(tx, service, template); err != nil {
 		return err
 	}
-	if err := store.Save(tx, policyKey(service), &statev1.Policy{Policy: policy}); err != nil {
+	if err := store.Save(tx, policyKey(service), policy); err != nil {
 		return err
 	}
 	if err := p.touch(tx, service, change{configured: true}); err != nil {
 		return err
 	}
+	if err := p.holdFirstVariant(tx, service); err != nil {
+		return err
+	}
 	return p.audit.Append(tx, service, audit.Entry{Kind: "service.apply", Actor: actor, Detail: map[string]string{
-		"changed": audit.Value([]string{"policy", "rollout", "service"}), "reason": reason,
+		"changed": audit.Value(changed), "reason": reason,
 	}})
 }
 

@@ -82,6 +82,7 @@ func (p *Plane) PutVariantHistory(tx store.Tx, service string, history *statev1.
 func sameRouting(a, b *statev1.VariantHistory) bool {
 	sameProxies := func(a, b *donav1.SyncVariantsRequest) bool { return a.JoinedProxies == b.JoinedProxies }
 	sameVariants := slices.Equal(retiredVariants(a), retiredVariants(b)) && maps.EqualFunc(a.Updates, b.Updates, sameProxies)
+	sameVariants = sameVariants && slices.Equal(trustedVariants(a), trustedVariants(b))
 	sameTests := proto.Equal(a.Suspicions.GetWatch(), b.Suspicions.GetWatch())
 	sameSettings := bakes.SameRouting(a.Bake, b.Bake) && a.RegisteredInspect == b.RegisteredInspect
 	return sameVariants && sameTests && sameSettings
@@ -96,6 +97,17 @@ func (p *Plane) PendingVariants(tx store.ReadTx) (services []string, err error) 
 func retiredVariants(history *statev1.VariantHistory) (variants []string) {
 	for _, v := range history.Variants {
 		if v.Stage == statev1.VariantRecord_STAGE_RETIRED {
+			variants = append(variants, v.Variant)
+		}
+	}
+	return variants
+}
+
+// trustedVariants lists those that may be a last resort while the variants with weight are registered:
+// they have had all traffic, or belong to a rolling update.
+func trustedVariants(history *statev1.VariantHistory) (variants []string) {
+	for _, v := range history.Variants {
+		if v.Outcome == donav1.VariantStatus_OUTCOME_PROMOTED || v.Rolling {
 			variants = append(variants, v.Variant)
 		}
 	}
@@ -147,7 +159,7 @@ func (p *Plane) noteVariant(tx store.Tx, service string, e *statev1.EndpointStat
 }
 
 // AddVariantStatus adds the dormant variants and the images to a status, and warns about
-// variants whose rollout or retirement is blocked.
+// variants that are held, or whose rollout or retirement is blocked.
 func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.StatusReply) error {
 	history, historyErr := p.VariantHistory(tx, s.Config.Service)
 	reply.VariantImages = map[string]string{}
@@ -175,8 +187,9 @@ func (p *Plane) AddVariantStatus(tx store.ReadTx, s *Snapshot, reply *donav1.Sta
 		}
 	}
 	warnings, bakeErr := bakeWarnings(tx, s.Config.Service, history)
-	reply.Warnings = append(reply.Warnings, warnings...)
+	held, holdErr := p.holdWarnings(tx, s.Config, history, reply)
+	reply.Warnings = slices.Concat(reply.Warnings, warnings, held)
 	var err error
 	reply.DormantVariants, err = p.dormantVariants(tx, s)
-	return cmp.Or(historyErr, bakeErr, err)
+	return cmp.Or(historyErr, bakeErr, holdErr, err)
 }

@@ -189,7 +189,7 @@ var rows = map[string]func(app){
 		a.awaitComplete("v2")
 	},
 	"manual": func(a app) {
-		a.operate("policy set manual --hold-new-variants")
+		a.operate("policy set manual --hold-new-variants=false")
 		a.deploy()
 		a.expectPlainUpdate("no automatic rollouts")
 	},

@@ -178,8 +178,3 @@ func GoBack(v *donav1.VariantStatus) string {
 	}
 	return "to release it again, first run: " + Clean(command)
 }
-
-// ManualRollouts explains how to turn on a service's automatic rollouts.
-func ManualRollouts(service string) string {
-	return Clean(fmt.Sprintf("%s has no automatic rollouts; to turn them on, replacing any rollout settings, run: echo '{service: %[1]s, rollout: {auto: true, gate: compare}}' | dona apply -f -", service))
-}

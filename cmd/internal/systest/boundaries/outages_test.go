@@ -59,6 +59,7 @@ func TestLossOfARegion(t *testing.T) {
 
 func TestHostFailover(t *testing.T) {
 	s := newBoundedShop(t)
+	s.dona("policy set pay --hold-new-variants=false")
 	for n, host := range s.cluster.Hosts {
 		s.stage(host.Name + " is down")
 		host.Kill()

@@ -312,7 +312,8 @@ func (l *Ledger) compareRollout(t *testing.T, tx store.ReadTx, live []string) {
 	if want == nil {
 		// A deployment keeps the traffic where it is before its rollout begins.
 		kept := len(l.Deployments) > 0 && len(w.Weights) == 2 && w.Weights[0].Weight == 0 && w.Weights[1].Weight == 100
-		if r.Id != "" || len(w.Weights) > 0 && !kept || len(live) > 0 {
+		unexplained := len(w.Weights) > 0 && !kept && !w.Implicit
+		if r.Id != "" || unexplained || len(live) > 0 {
 			t.Errorf("the audit log has no rollout: the record has %v, the weights %v, live are %v", &r, &w, live)
 		}
 		return

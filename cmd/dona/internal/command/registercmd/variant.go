@@ -58,7 +58,6 @@ func followVariant(ctx context.Context, a *cliapp.App, w *workload.Workload, e d
 func progress(log *slog.Logger, rehearse bool, stop context.CancelCauseFunc) func(*donav1.VariantStatus) bool {
 	var printed render.Printed
 	var warnings render.Warned
-	var warned bool
 	warnNoRehearsal := sync.OnceFunc(func() {
 		log.Warn("the rollout runs without a rehearsal despite --rehearse; check the service's rehearse setting")
 	})
@@ -77,9 +76,6 @@ func progress(log *slog.Logger, rehearse bool, stop context.CancelCauseFunc) fun
 		}
 		if v.GetStop() {
 			stop(verdict(v))
-		} else if !v.GetAutomatic() && !warned {
-			warned = true
-			log.Warn(render.ManualRollouts(v.GetService()))
 		}
 		return v.GetStop()
 	}

@@ -131,7 +131,6 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 	}
 	defer c.Close()
 	defer w.start.reveal()
-	var warned bool
 	return watchAfterRestart(c, service, variant, func(v *donav1.VariantStatus) (bool, error) {
 		w.start.Lock()
 		defer w.start.Unlock()
@@ -157,9 +156,6 @@ func (w *watcher) watchVariant(ctx context.Context, service, variant string) err
 			return true, nil
 		case v.GetOutcome() == donav1.VariantStatus_OUTCOME_SUPERSEDED || v.GetStop():
 			return true, &cliapp.Error{Exit: cliapp.ExitSuperseded, Kind: "SUPERSEDED", Message: fmt.Sprintf("%s: %s was superseded: %s", service, variant, v.GetReason())}
-		case rollout == nil && !warned && !v.GetAutomatic() && v.GetState() != donav1.VariantStatus_STATE_UNKNOWN:
-			warned = true
-			w.Note(render.ManualRollouts(service))
 		}
 		return false, w.checkApproval(rollout)
 	})

@@ -43,7 +43,6 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
   dona policy set checkout --strategy consistent-hash --strategy-config '{"max_load_percent": 150}'
   dona policy set checkout --probe http --probe-config '{"path": "/healthz"}'
   dona policy set checkout --probe none
-  dona policy set checkout --hold-new-variants
   dona policy set checkout --last-resort=false
   dona policy set checkout --upstream-timeout 60s
   dona policy set checkout --reporter edge,shop
@@ -76,7 +75,7 @@ func policySetCommand(a *cliapp.App) *cobra.Command {
 	fl.StringVar(&f.rule, "rule-id", "", "name of the residency rule, for the audit log; requires --region; an empty value removes it")
 	fl.BoolVar(&f.clear, "clear-residency", false, "allow every region")
 	fl.BoolVar(&f.crossBoundary, "cross-boundary", false, "let callers inside a boundary use this service's endpoints outside it; audited, and requires the admin role")
-	fl.BoolVar(&f.hold, "hold-new-variants", false, "send no traffic to a new variant until a rollout, weight or flag selects it")
+	fl.BoolVar(&f.hold, "hold-new-variants", true, "send no traffic to a new variant until a rollout, weight or flag selects it; if false, all variants share the traffic while there are no weights")
 	fl.BoolVar(&f.lastResort, "last-resort", true, "use other variants and unhealthy or silent endpoints when a request has no eligible endpoint")
 	fl.StringSliceVar(&f.reporters, "reporter", nil, "caller services whose reports count toward rollouts, or '*' for all; repeatable; replaces the current list")
 	fl.BoolVar(&f.perBatch, "audit-per-batch", false, "audit each client report separately, with endpoint and caller, instead of one summary per interval")
