@@ -639,6 +639,9 @@ func TestControls(t *testing.T) {
 		r.want("ABORTED v2=10 v1=90")
 	})
 	withRig(t, "hold new variants", func(r *rig) {
+		if err := r.plane.SetPolicy(r.ctx, "local:dev", &donav1.SetServicePolicyRequest{Service: svc, HoldNewVariants: new(false)}, nil, nil); err != nil {
+			r.t.Fatal(err)
+		}
 		policy := &donav1.SetServicePolicyRequest{Service: svc, HoldNewVariants: proto.Bool(true)}
 		if err := r.plane.SetPolicy(r.ctx, "local:dev", policy, nil, nil); !refusal.Is(err, refusal.Precondition) {
 			r.t.Fatalf("with two variants serving: %v", err)

@@ -136,7 +136,7 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, eviden
 	if !exists {
 		changed = append(changed, "service")
 	}
-	if proto.Size(policy) == 0 { // the proxies of the previous release have a shorter default
+	if proto.Size(policy.Policy) == 0 { // the proxies of the previous release have a shorter default
 		policy.Policy.UpstreamTimeoutMs = uint32(upstreamtimeout.Initial.Milliseconds())
 	}
 	policy.Policy.HoldNewVariants = true
