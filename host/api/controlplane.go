@@ -239,7 +239,8 @@ func (s *ControlPlane) SetServicePolicy(ctx context.Context, req *donav1.SetServ
 
 // StartRollout starts a canary.
 func (s *ControlPlane) StartRollout(ctx context.Context, req *donav1.StartRolloutRequest) (*donav1.Empty, error) {
-	if err := s.authorizeQueries(ctx, req); err != nil {
+	req, err := s.resolveRollout(ctx, req.Service, req)
+	if err != nil {
 		return nil, err
 	}
 	return &donav1.Empty{}, s.Rollouts.Start(ctx, actor(ctx), req)

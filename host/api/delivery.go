@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"strings"
 
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 
@@ -20,9 +21,12 @@ func (s *ControlPlane) CreateRelease(ctx context.Context, req *donav1.CreateRele
 
 // StartDeployment begins to bring a release to where requests are.
 func (s *ControlPlane) StartDeployment(ctx context.Context, req *donav1.StartDeploymentRequest) (*donav1.Deployment, error) {
-	if err := s.authorizeQueries(ctx, req.Canary); err != nil {
+	service, _, _ := strings.Cut(req.ReleaseId, "/")
+	canary, err := s.resolveRollout(ctx, service, req.Canary)
+	if err != nil {
 		return nil, err
 	}
+	req.Canary = canary
 	return s.Delivery.Start(ctx, actor(ctx), req)
 }
 

@@ -86,7 +86,11 @@ func (s *evaluationsServer) trialsOf(ctx context.Context, req *donav1.EvaluateCh
 			}
 		}
 		spec.Service = req.Service
-		return []apply.Trial{{Rollout: spec}}, nil
+		spec, err := s.c.resolveRollout(ctx, req.Service, spec)
+		if err != nil {
+			return nil, err
+		}
+		return []apply.Trial{{Rollout: limits.WithGate(spec)}}, nil
 	}
 	if len(files) == 0 { // a file without settings keeps the stored template
 		files = []*donav1.ServiceFile{{Content: "service: " + strconv.Quote(req.Service)}}

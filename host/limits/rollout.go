@@ -3,7 +3,6 @@ package limits
 import (
 	"fmt"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,12 +10,6 @@ import (
 	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/explore"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
-)
-
-// Gates. The sequential gate is the analysis provider of that name.
-const (
-	thresholdGate  = "threshold"
-	sequentialGate = "sequential"
 )
 
 // RolloutSetting defines one setting of a rollout for the CLI, service files and the host.
@@ -30,11 +23,11 @@ type RolloutSetting struct {
 	Value    any
 	Unit     time.Duration // of the field, if it is a duration
 	Min, Max float64       // in the field's unit, or the length of a list; Min is for *float64
-	Choices  []string      // of the gate or a *string, starting with the default
+	Choices  []string      // of a *string, starting with the default
 
-	Default       string // as a user writes it
-	ClientDefault bool   // clients send Default; otherwise the host applies it to an unset field
-	Safeguard     bool   // a service file must not have the key without a value
+	Default   string // as a user writes it
+	Filled    bool   // ResolveRollout stores Default; otherwise readers apply it to an unset field
+	Safeguard bool   // a service file must not have the key without a value
 
 	Usage       string // help of the flag
 	Description string // in the JSON Schema of service files; %s stands for Default
@@ -51,33 +44,35 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Field: "auto", Key: "auto", Value: &r.Auto,
 		Description: "Starts a rollout for each new variant when it registers, and retires the variant that loses.",
 	}, {
-		Field: "schedule", Key: "steps", Flag: "steps", Value: &r.Schedule, Max: RolloutSteps, Default: "5,25,50,100", ClientDefault: true,
+		Field: "schedule", Key: "steps", Flag: "steps", Value: &r.Schedule, Max: RolloutSteps, Default: "5,25,50,100", Filled: true,
 		Usage:       "increasing canary percentages that end at 100, each as PERCENT[:DURATION][:approve]",
 		Description: "The canary's share of the traffic in each step. The percentages must increase, and end at 100. Default: `[%s]`.",
 	}, {
-		Field: "step_seconds", Key: "step", Flag: "step", Value: &r.StepSeconds, Unit: time.Second, Max: MaxStepSeconds, Default: "30s", ClientDefault: true,
+		Field: "step_seconds", Key: "step", Flag: "step", Value: &r.StepSeconds, Unit: time.Second, Max: MaxStepSeconds, Default: "30s", Filled: true,
 		Usage:       "default step duration, in whole seconds",
 		Description: "The least time that each step takes, unless it has its own `duration`. Default: `%s`.",
 	}, {
-		Key: "gate", Flag: "gate", Choices: []string{thresholdGate, sequentialGate, comparison.Gate}, Default: thresholdGate, // see SelectGate
-		Usage:       "compare (recommended) tests whether the canary is worse than stable; sequential and threshold test only its error rate",
-		Description: "The built-in check of the responses. `compare` (recommended) tests whether the canary is worse than stable. `sequential` tests its error rate statistically, and `threshold` rolls back as soon as that exceeds `max_error`. Default: `compare` with `bake` or if the service already has it; otherwise `sequential` with `auto`, and `%s` without.",
+		Field: GateField, Key: "gate", Flag: "gate", Value: &r.Gate, Choices: []string{comparison.Gate, SequentialGate, ThresholdGate}, Default: comparison.Gate, Filled: true,
+		Usage:       "compare tests whether the canary is worse than stable; sequential and threshold test only its error rate",
+		Description: "The built-in check of the responses. `compare` tests whether the canary is worse than stable. `sequential` tests its error rate statistically, and `threshold` rolls back as soon as that exceeds `max_error`. Default: `%s`, or `sequential` if `analysis` has a check of that provider.",
 	}, {
-		Field: "max_error_percent", Key: "max_error", Flag: "max-error", Value: &r.MaxErrorPercent, Default: "5", ClientDefault: true, Safeguard: true,
-		Usage:       "error rate limit in `percent`; --gate compare has none unless you set it",
-		Description: "The limit on the canary's error rate. With the `compare` gate, it replaces the comparison of failures. The `sequential` gate requires 0.01% to 99%. Default: none with the `compare` gate, otherwise `%s%`.",
+		Field: "max_error_percent", Key: "max_error", Flag: "max-error", Value: &r.MaxErrorPercent, Default: "5", Filled: true, Safeguard: true,
+		Usage:       "error rate limit in `percent` (default a comparison with stable, or 5 with the other gates)",
+		Description: "The limit on the canary's error rate. With the `compare` gate, it replaces the comparison of failures. The `sequential` gate requires 0.01% to 99%. Default: a comparison with stable, or `%s%` with the other gates.",
 	}, {
-		Field: "min_requests", Key: "min_requests", Flag: "min-requests", Value: &r.MinRequests, Max: MaxMinRequests, Default: "20", ClientDefault: true,
-		Usage:       "canary requests required in each step; --gate compare counts the default over all steps",
+		Field: "min_requests", Key: "min_requests", Flag: "min-requests", Value: &r.MinRequests, Max: MaxMinRequests, Default: "20", Filled: true,
+		Usage:       "canary requests required in each step (default 20 over all steps, or in each with the other gates)",
 		Description: "How many requests the canary must get in each step. Default: `%s`, which the `compare` gate counts over all steps.",
 	}, {
 		Field: "evidence_wait_seconds", Key: "evidence_wait", Flag: "evidence-wait", Value: &r.EvidenceWaitSeconds, Unit: time.Second, Max: MaxStepSeconds, Default: "10m",
-		Usage:       "how much longer than its duration a step of --gate compare waits for more evidence; custom steps wait only if you set it",
-		Description: "How much longer than its duration a step of the `compare` gate waits for more requests. Set it if you have your own steps or durations, which otherwise do not wait. Default: `%s` with the default steps, or `progress_deadline` if that is shorter.",
+		Usage:       "how much longer than its duration a step of the compare gate waits for more evidence",
+		Description: "How much longer than its duration a step of the `compare` gate waits for more requests. Steps that are faster than the default ones wait only if you set it. Default: `%s`, or `progress_deadline` if that is shorter.",
 	}, {
+		// A rehearsal sends requests to the user's application, so it is off until the user asks for it,
+		// as dona setup does. So are explore and bake, which depend on it.
 		Field: "rehearse", Key: "rehearse", Flag: "rehearse", Value: &r.Rehearse,
 		Usage:       "compare the responses of both variants to safe GET requests, before the canary gets traffic and when it fails a visitor",
-		Description: "Compares the responses of both variants to safe GET requests, before the canary gets traffic and when it fails a visitor. `explore`, `explore_login` and `bake` turn it on, unless it is `false`. Default: the stored value, or `false`.",
+		Description: "Compares the responses of both variants to safe GET requests, before the canary gets traffic and when it fails a visitor. `explore`, `explore_login` and `bake` turn it on, unless it is `false`. Default: `false`, or `true` after `dona run --rehearse`.",
 	}, {
 		Field: "rehearse_paths", Key: "rehearse_paths", Flag: "rehearse-path", Value: &r.RehearsePaths, Max: maxPaths,
 		Usage:       "paths or URLs that the rehearsal requests, besides / and the pages that proxies remember",
@@ -85,7 +80,7 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 	}, {
 		Field: "rehearse_exclude", Key: "rehearse_exclude", Flag: "rehearse-exclude", Value: &r.RehearseExclude, Max: maxPaths, Safeguard: true,
 		Usage:       "paths that Dodona never requests or repeats, including those below them",
-		Description: "Paths that Dodona never requests or repeats, including those below them. List any whose GET changes data. They are not patterns: write `/tasks`, and not `/tasks/*` or `/tasks/:id`. Default: the stored list if you also omit `rehearse`, otherwise none.",
+		Description: "Paths that Dodona never requests or repeats, including those below them. List any whose GET changes data. They are not patterns: write `/tasks`, and not `/tasks/*` or `/tasks/:id`.",
 	}, {
 		Field: "explore", Key: "explore", Flag: "explore", Value: &r.Explore, Choices: explore.Modes(),
 		Usage:       "links also rehearses the pages that stable links to, and browser also opens them in Chromium; both imply --rehearse",
@@ -97,15 +92,17 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Field: "explore_login", Key: "explore_login", Value: &r.ExploreLogin, Safeguard: true,
 		Description: "A test account, with which the rehearsal also opens `rehearse_paths`. Its password is the host's secret `plugins.analysis.dona-rehearsal.secrets.SERVICE`.",
 	}, {
+		// Proxies then read response bodies, and each intended change of a field must be accepted. That
+		// suits the sites of dona setup, but not every API.
 		Field: "inspect", Key: "inspect", Value: &r.Inspect,
 		Description: "Also compares the kinds of successful responses and their JSON fields, and warns about new uncaught errors in the output of `dona run --inspect`. Default: the value that `dona run` last gave, or `false`.",
 	}, {
 		Field: "accept", Key: "accept", Value: &r.Accept, Max: comparison.MaxAccepted,
-		Description: "Intended differences from stable, which cause no rollback, such as `not-found:GET /old` or `denied:/admin/**`. A `rollout` section with only this key keeps the other stored settings.",
+		Description: "Intended differences from stable, which cause no rollback, such as `not-found:GET /old` or `denied:/admin/**`.",
 	}, {
 		Field: "no_traffic", Key: "no_traffic", Flag: "no-traffic", Value: &r.NoTraffic,
-		Usage:       "the service gets no requests: decide on queries or approvals, or with --gate compare on health alone",
-		Description: "For a service that gets no requests, such as a queue worker. Your checks or approvals decide, or with `gate: compare` its health alone. It excludes `routes` and `warmup`.",
+		Usage:       "the service gets no requests: decide on queries or approvals, or without them on health alone",
+		Description: "For a service that gets no requests, such as a queue worker. Your checks or approvals decide, or without them its health alone. It excludes `routes` and `warmup`.",
 	}, {
 		Field: "warmup_seconds", Key: "warmup", Flag: "warmup", Value: &r.WarmupSeconds, Unit: time.Second, Max: MaxStepSeconds,
 		Usage:       "time after the canary's first call during which the built-in checks ignore its calls",
@@ -159,36 +156,26 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Usage:       "wait before each step until the canary has this `percent` of stable's endpoints, times its share (default 100, with a short wait)",
 		Description: "Each step waits until the canary has this percentage of stable's endpoints, times its share. At 100%, a step of 25% against four stable endpoints requires one. 0 never waits. Default: `100%`, but without `auto` the step starts anyway once no endpoint has arrived for up to a minute.",
 	}, {
+		// Retiring a variant stops its processes, which only a service with auto has left to the host.
 		Field: "standby_seconds", Key: "standby", Flag: "standby", Value: &r.StandbySeconds, Unit: time.Second, Max: 30 * MaxStepSeconds,
-		Usage:       "retire the replaced variant this long after the promotion (default never)",
+		Usage:       "retire the replaced variant this long after the promotion (default 10m if the service has automatic rollouts, otherwise never)",
 		Description: "How long the replaced variant keeps running after the promotion, so that you can return to it immediately. It is then retired. Default: `10m` with `auto`, otherwise it is never retired.",
 	}, {
 		Field: "bake_seconds", Key: "bake", Value: &r.BakeSeconds, Unit: time.Second, Max: comparison.MaxBake.Seconds(),
-		Description: "Promotes a quiet site after its rehearsal, and keeps the replaced variant until visitors have used the new one, for at most this long. It implies `rehearse` and `gate: compare`, and requires `auto` or `standby`. `0s` turns it off. Default: the value that `dona run` last gave, or `0s`.",
+		Description: "Promotes a quiet site after its rehearsal, and keeps the replaced variant until visitors have used the new one, for at most this long. It implies `rehearse`, and requires the `compare` gate and either `auto` or `standby`. `0s` turns it off. Default: the value that `dona run` last gave, or `0s`.",
 	}, {
-		Field: "reshuffle", Key: "reshuffle", Flag: "reshuffle", Value: &r.Reshuffle,
+		Field: "reshuffle", Key: "reshuffle", Flag: "reshuffle", Value: &r.Reshuffle, Default: "true", Filled: true,
 		Usage:       "choose a different cohort of users for this rollout",
-		Description: "Chooses different users for the canary in each rollout. Default: `true`.",
+		Description: "Chooses different users for the canary in each rollout. Default: `%s`.",
 	}}
-}
-
-// DefaultTemplate returns the settings of a service file's empty rollout section: the
-// defaults of dona rollout start, except that it reshuffles.
-func DefaultTemplate() *donav1.StartRolloutRequest {
-	r := &donav1.StartRolloutRequest{Reshuffle: true}
-	for _, s := range RolloutSettings(r) {
-		if s.ClientDefault {
-			s.SetDefault()
-		}
-	}
-	return r
 }
 
 // RolloutDetail lists the optional settings that r has, by field, for its audit entry.
 func RolloutDetail(r *donav1.StartRolloutRequest) map[string]string {
 	detail := map[string]string{}
 	for _, s := range RolloutSettings(r) {
-		if s.Value == nil || s.ClientDefault || reflect.ValueOf(s.Value).Elem().IsZero() {
+		inEveryEntry := s.Filled && s.Key != "reshuffle" // the gate is among its queries
+		if inEveryEntry || reflect.ValueOf(s.Value).Elem().IsZero() {
 			continue
 		}
 		switch p := s.Value.(type) {
@@ -234,6 +221,8 @@ func (s RolloutSetting) SetDefault() {
 		*p = s.parseUint(s.Default)
 	case **uint32:
 		*p = new(s.parseUint(s.Default))
+	case *string:
+		*p = s.Default
 	case *float64:
 		*p = must(strconv.ParseFloat(s.Default, 64))
 	case *[]string:
@@ -258,22 +247,4 @@ func must[T any](v T, err error) T {
 		panic(err)
 	}
 	return v
-}
-
-// SelectGate applies one of the gate's Choices to r, or the default if gate is empty, which
-// is sequential for an automatic rollout. It returns the check of the sequential provider,
-// if any, which replaces the threshold gate: the one that r already has, or a new one. ok
-// is false if gate contradicts that check. The limits of r are not changed.
-func SelectGate(r *donav1.StartRolloutRequest, gate string) (sequential *donav1.AnalysisQuery, ok bool) {
-	if gate == comparison.Gate && !comparison.Selected(r) {
-		r.Analysis = append(r.Analysis, comparison.Query())
-	}
-	if i := slices.IndexFunc(r.Analysis, func(q *donav1.AnalysisQuery) bool { return q.GetProvider() == sequentialGate }); i >= 0 {
-		return r.Analysis[i], gate != thresholdGate
-	}
-	if gate == sequentialGate || gate == "" && r.Auto {
-		sequential = &donav1.AnalysisQuery{Name: "error rate", Provider: sequentialGate, NoMaxValue: true}
-		r.Analysis = append(r.Analysis, sequential)
-	}
-	return sequential, true
 }

@@ -97,7 +97,7 @@ func (c *Controller) prepare(ctx context.Context, req *donav1.StartRolloutReques
 	if err := CheckStart(req); err != nil {
 		return nil, err
 	}
-	req = rehearsal.WithCheck(req)
+	req = rehearsal.WithCheck(limits.WithGate(req))
 	away, err := c.checkProviders(ctx, req)
 	if err != nil {
 		return nil, err
@@ -159,8 +159,9 @@ func (p *Prepared) look(tx store.ReadTx) (s *scene, same bool, err error) {
 
 // specOf is what a rollout keeps of its request: all that makes it the same.
 func specOf(req *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
-	spec := proto.CloneOf(req)
+	spec := limits.WithGate(req)
 	spec.Supersede, spec.Retry = false, false
+	spec.Overrides = nil
 	return spec
 }
 

@@ -39,7 +39,8 @@ func CheckStart(req *donav1.StartRolloutRequest) error {
 
 // CheckPlan is CheckStart without the service and the variants.
 func CheckPlan(req *donav1.StartRolloutRequest) error {
-	if err := checkSchedule(req); err != nil {
+	req = limits.WithGate(req)
+	if err := cmp.Or(checkSchedule(req), checkGate(req)); err != nil {
 		return err
 	}
 	if s := req.GetStepSeconds(); s < limits.MinStepSeconds || s > limits.MaxStepSeconds {
@@ -55,7 +56,7 @@ func CheckPlan(req *donav1.StartRolloutRequest) error {
 		return err
 	}
 	if n := len(req.GetAnalysis()); n > limits.AnalysisQueries {
-		return refusal.Field("analysis", "has %d queries: the limit is %d", n, limits.AnalysisQueries)
+		return refusal.Field("analysis", "has %d queries: the limit is %d, including that of the compare or sequential gate", n, limits.AnalysisQueries)
 	}
 	names := map[string]int{}
 	for i, q := range req.GetAnalysis() {

@@ -92,6 +92,19 @@ func checkLimits(s limits.RolloutSetting) error {
 	return nil
 }
 
+// checkGate rejects an unknown gate, and one that a check contradicts.
+func checkGate(req *donav1.StartRolloutRequest) error {
+	switch selected := limits.GateOfChecks(req); {
+	case req.Gate == selected:
+		return nil
+	case req.Gate != limits.ThresholdGate && req.Gate != limits.SequentialGate:
+		return refusal.Field("gate", "must be compare, sequential or threshold, got %s", limits.Quote(req.Gate))
+	case selected == limits.SequentialGate:
+		return refusal.Field("gate", "cannot be threshold with a check of the sequential provider, which replaces it")
+	}
+	return refusal.Field("gate", "cannot be %s with the check %q", req.Gate, comparison.CheckName)
+}
+
 // checkGates validates the settings of the built-in checks.
 func checkGates(req *donav1.StartRolloutRequest) error {
 	if err := checkAtMost(upperBound{"max_error_fraction", req.GetMaxErrorFraction(), min(units.PerPercent-1, units.FullShare-req.GetMaxErrorPercent()*units.PerPercent)}); err != nil {
@@ -226,7 +239,7 @@ func checkNoTraffic(req *donav1.StartRolloutRequest) error {
 	case len(req.GetRoutes()) > 0 || req.GetWarmupSeconds() > 0:
 		return refusal.Field("no_traffic", "cannot be combined with routes or a warm-up, which require requests")
 	case !verdict.DecidesWithoutTraffic(req) && !comparison.Selected(req):
-		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; to promote on health alone, also set gate: compare")
+		return refusal.Field("no_traffic", "requires a check that is not advisory, or a step with approval; only the compare gate promotes on health alone")
 	}
 	return nil
 }

@@ -29,8 +29,9 @@ func tombstone(head *statev1.ServiceHead) bool {
 	return head.DeletedMs != 0 && !head.Configured && head.LastEndpointMs == 0
 }
 
-// CheckDelete returns NotFound, or Precondition if the service has endpoints. Unless
-// admin is set, it returns Denied for a service with settings that only admins may change.
+// CheckDelete returns NotFound, or Precondition if the service has endpoints, or a residency or
+// sharing rule. Unless admin is set, it returns Denied for a service with settings that only
+// admins may change.
 func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	var head statev1.ServiceHead
 	switch version, err := load(tx, headKey(service), &head); {
@@ -41,7 +42,7 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 	case head.Endpoints > 0:
 		return refusal.New(refusal.Precondition, "service %s still has registered endpoints (%d); stop them first", service, head.Endpoints)
 	}
-	if err := checkSilentUnused(tx, service); err != nil || admin {
+	if err := checkSilentUnused(tx, service); err != nil {
 		return err
 	}
 	policy, err := p.Policy(tx, service)
@@ -53,12 +54,22 @@ func (p *Plane) CheckDelete(tx store.ReadTx, service string, admin bool) error {
 		return err
 	}
 	ingress, err := tx.Scan(ingressIndex(service), 0, 0, 1)
+	if err != nil {
+		return err
+	}
 	adminPolicy := policy.Residency != nil || policy.AuditPerBatch || policy.CrossBoundary
 	adminRules := shared != nil || len(ingress) > 0
-	if err == nil && (adminPolicy || adminRules) {
+	if !admin && (adminPolicy || adminRules) {
 		return refusal.New(refusal.Denied, "service %s has residency, audit, ingress or sharing rules; deleting it requires the admin role", service)
 	}
-	return err
+	// An instance that restarts creates the service again, and would then serve without these rules.
+	switch {
+	case policy.Residency != nil:
+		return refusal.New(refusal.Precondition, "service %s has a residency rule; remove it first with dona policy set %[1]s --clear-residency", service)
+	case shared != nil:
+		return refusal.New(refusal.Precondition, "service %s has a sharing rule; remove it first with dona share clear %[1]s", service)
+	}
+	return nil
 }
 
 func checkSilentUnused(tx store.ReadTx, service string) error {

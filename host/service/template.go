@@ -7,7 +7,6 @@ import (
 	"github.com/dodona-project/dodona/host/internal/domain/rolling"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
-	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/upstreamtimeout"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
@@ -104,7 +103,5 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, eviden
 func initialTemplate() *donav1.StartRolloutRequest {
 	template := limits.DefaultTemplate()
 	template.Auto = true
-	limits.SelectGate(template, comparison.Gate)
-	comparison.DefaultLimits(template, false, false)
 	return template
 }

@@ -65,10 +65,30 @@ func ReadsPeriod(q *donav1.AnalysisQuery) bool {
 	return QueriesBackend(q.GetProvider()) && periodPlaceholder.MatchString(Text(q))
 }
 
+// lateBackendDelaySeconds covers the 30 s of a late backend, and two scrapes at the usual interval.
+const lateBackendDelaySeconds = 60
+
+// DefaultDelaySeconds returns the delay of a check whose author has set none. Any other backend's
+// lag depends on a scrape interval that Dodona does not know, and a guess would slow every step.
+func DefaultDelaySeconds(q *donav1.AnalysisQuery) uint32 {
+	if decidesContinuously(q) && queriesLateBackend(q) {
+		return lateBackendDelaySeconds
+	}
+	return 0
+}
+
+func queriesLateBackend(q *donav1.AnalysisQuery) bool {
+	return QueriesBackend(q.GetProvider()) && lateBackend.MatchString(q.GetPrometheusUrl()+q.GetConfig().GetFields()["url"].GetStringValue())
+}
+
+func decidesContinuously(q *donav1.AnalysisQuery) bool {
+	return !q.GetAdvisory() && q.GetWhen() == donav1.AnalysisQuery_WHEN_UNSPECIFIED
+}
+
 // DelayWarning returns advice for a deciding check that evidently lacks a delay, or "".
 func DelayWarning(q *donav1.AnalysisQuery) string {
-	late := QueriesBackend(q.GetProvider()) && lateBackend.MatchString(q.GetPrometheusUrl()+q.GetConfig().GetFields()["url"].GetStringValue())
-	if q.GetDelaySeconds() > 0 || q.GetAdvisory() || q.GetWhen() != donav1.AnalysisQuery_WHEN_UNSPECIFIED || !late && !ReadsPeriod(q) {
+	lags := queriesLateBackend(q) || ReadsPeriod(q)
+	if q.GetDelaySeconds() > 0 || !decidesContinuously(q) || !lags {
 		return ""
 	}
 	return fmt.Sprintf("check %s has no delay, so a step can pass before its data appears; set delay (--query-delay) to the time that the backend lags", q.GetName())

@@ -16,7 +16,6 @@ import (
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/loopback"
 	"github.com/dodona-project/dodona/host/spawn"
-	"github.com/dodona-project/dodona/internal/comparison"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -101,10 +100,8 @@ func canaryOf(rollout int) string { return []string{"good", badVariant}[rollout%
 
 // startDefaultRollout uses the settings that dona run gives a new service.
 func (s *site) startDefaultRollout(i int) error {
-	req := limits.DefaultTemplate()
+	req := limits.Override(&donav1.StartRolloutRequest{})
 	req.Service, req.StableVariant, req.CanaryVariant = serviceName(i), "v1", canaryOf(i)
-	req.Analysis = []*donav1.AnalysisQuery{comparison.Query()}
-	comparison.DefaultLimits(req, false, false)
 	owner, err := s.client(req.Service)
 	for n := 0; n < endpointsPerService && err == nil; n++ {
 		err = s.register(owner, req.Service, fmt.Sprint("canary-", n), req.CanaryVariant)

@@ -1,17 +1,14 @@
 package apply
 
 import (
-	"cmp"
 	"context"
-
-	"google.golang.org/protobuf/proto"
+	"slices"
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/internal/state/rollouts"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/internal/comparison"
 	rehearsalsettings "github.com/dodona-project/dodona/internal/rehearsal/settings"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -29,43 +26,21 @@ func entryCodec(entry *string) codec {
 	return c
 }
 
-// onlyAccepts reports whether a rollout section has no other key. It then changes only the list, so
-// that a repository can have one without repeating or replacing the other settings.
-func onlyAccepts(section strict.Value) bool {
-	pair := section.Node().Content
-	return section.IsMapping() && len(pair) == 2 && pair[0].Value == acceptKey
-}
-
-func (d *document) onlyAccepts() (only bool) {
-	d.inspect(false, func(root strict.Value) { only = d.rollout != nil && onlyAccepts(locate(root, "rollout")) })
-	return only
-}
-
-// withAcceptList returns a copy of a template, which may be nil, with the document's list.
-func (p *plan) withAcceptList(template *donav1.StartRolloutRequest) *donav1.StartRolloutRequest {
-	template = proto.CloneOf(cmp.Or(template, p.doc.rollout))
-	template.Accept = p.doc.rollout.Accept
-	return template
-}
-
-// authored returns the part of a step's request that the caller wrote, and must be allowed to.
-func (p *plan) authored(request proto.Message) proto.Message {
-	if template, ok := request.(*donav1.StartRolloutRequest); ok && p.doc.onlyAccepts() {
-		return &donav1.StartRolloutRequest{Service: template.Service, Accept: template.Accept}
-	}
-	return request
+// onlyAccepts reports whether the rollout section has no other key, as in an application's repository.
+func (d *document) onlyAccepts() bool {
+	return slices.Equal(d.rollout.GetOverrides().GetPaths(), []string{acceptKey})
 }
 
 // lintAcceptList reports a list, or entries, that will have no effect.
 func (p *plan) lintAcceptList(ctx context.Context) error {
 	switch {
 	case p.base.template == nil && p.doc.onlyAccepts(): // a default template would keep dona run from creating its own
-		p.doc.reportf([]string{"rollout"}, "has only accept, but the service has no rollout settings yet; start its first version, or add auto: true and gate: compare")
+		p.doc.reportf([]string{"rollout"}, "has only accept, but the service has no rollout settings yet; start its first version, or add auto: true")
 		return nil
 	case len(p.rollout.GetAccept()) == 0:
 		return nil
 	case !comparison.Selected(p.rollout) && !p.rollout.GetRehearse():
-		p.warn("rollout.accept has no effect without gate: compare or rehearse")
+		p.warn("rollout.accept has no effect without the compare gate or rehearse")
 	}
 	var warnings []string
 	err := p.Store.View(ctx, func(tx store.ReadTx) error {

@@ -15,10 +15,10 @@ const advisoryComparison = "{name: built-in comparison, provider: dona-compare, 
 func TestAdvisoryComparisonSurvivesAnExport(t *testing.T) {
 	const own = "{name: own, provider: exec}"
 	for _, keys := range []string{
-		"gate: compare, analysis: [" + own + ", " + advisoryComparison + "]",
+		"analysis: [" + own + ", " + advisoryComparison + "]",
 		"gate: compare, analysis: [" + advisoryComparison + ", " + own + "]",
 		"auto: true, analysis: [" + advisoryComparison + ", " + own + "]",
-		"gate: compare, max_error: 5, analysis: [" + advisoryComparison + ", " + own + "]",
+		"max_error: 5, analysis: [" + advisoryComparison + ", " + own + "]",
 	} {
 		s := newSpec()
 		s.service, s.rollout = "web", parseTemplate(t, withRollout(keys))
@@ -30,8 +30,7 @@ func TestAdvisoryComparisonSurvivesAnExport(t *testing.T) {
 			t.Errorf("%q gives the error limit %d", keys, s.rollout.MaxErrorPercent)
 		}
 		text := render(s.codec())
-		readable := strings.Contains(text, "gate: compare") && strings.Contains(text, "max_error") == limited
-		if !readable || !proto.Equal(parseTemplate(t, text), s.rollout) {
+		if strings.Contains(text, "max_error") != limited || !proto.Equal(parseTemplate(t, text), s.rollout) {
 			t.Errorf("%q is exported as\n%s", keys, text)
 		}
 	}
@@ -39,7 +38,7 @@ func TestAdvisoryComparisonSurvivesAnExport(t *testing.T) {
 
 func TestAdvisoryComparisonRequiresADecidingCheck(t *testing.T) {
 	for _, others := range []string{"", ", {name: own, provider: exec, advisory: true}"} {
-		file := withRollout("gate: compare, analysis: [" + advisoryComparison + others + "]")
+		file := withRollout("analysis: [" + advisoryComparison + others + "]")
 		reply, err := Validate(&donav1.ApplyRequest{Files: []*donav1.ServiceFile{{Name: "web.yaml", Content: file}}})
 		if err != nil || len(reply.Problems) != 1 {
 			t.Fatalf("%s gives %v, %v; want one problem", file, reply, err)

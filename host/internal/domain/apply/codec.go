@@ -31,7 +31,6 @@ type presence uint8
 const (
 	required presence = 1 << iota
 	notNull           // "key:" without a value is an error, since omitting it removes a safeguard
-	explicit          // written even if it is zero, since the default is not
 )
 
 func (c codec) with(p presence) codec {
@@ -96,7 +95,7 @@ func object(fields []field) codec {
 		write: func() *yaml.Node {
 			n := &yaml.Node{Kind: yaml.MappingNode}
 			for _, f := range fields {
-				if !f.empty || f.flags&(required|explicit) != 0 {
+				if !f.empty || f.flags&required != 0 {
 					n.Content = append(n.Content, stringNode(f.key), f.write())
 				}
 			}

@@ -5,11 +5,9 @@ import (
 	"strings"
 
 	"github.com/dodona-project/dodona/host/config/strict"
-	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/inputlint"
 	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/internal/safepath"
-	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
@@ -49,12 +47,5 @@ func (p *plan) lintChecks() {
 		if advice := querylint.AfterPromotionWarning(q); advice != "" {
 			p.warn("%s", advice)
 		}
-	}
-}
-
-// lintSteps warns about the steps of a template, which may be nil.
-func (p *plan) lintSteps(template *donav1.StartRolloutRequest) {
-	if warning := comparison.StepsWarning(template, defaultTemplate(), "evidence_wait: 10m"); warning != "" {
-		p.warn("rollout: %s", warning)
 	}
 }

@@ -28,7 +28,6 @@ func Validate(req *donav1.ApplyRequest) (*donav1.ApplyReply, error) {
 			p.assumeReferences()
 		}
 		p.lintChecks()
-		p.lintSteps(d.rollout)
 		want := p.resolveFlags().settings()
 		for _, path := range want.paths() {
 			p.result.Warnings = append(p.result.Warnings, flagrule.Warnings(want[path].flag())...)

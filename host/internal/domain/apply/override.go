@@ -1,10 +1,12 @@
 package apply
 
 import (
-	"slices"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/internal/state/bakes"
+	"github.com/dodona-project/dodona/host/limits"
+	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/service"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -17,10 +19,6 @@ type RolloutPlane struct{ *service.Plane }
 // their secrets. After an error, the template is unusable.
 func (RolloutPlane) OverrideTemplate(template *donav1.StartRolloutRequest, text string) error {
 	return strict.Read("rollout", []byte(text), func(v strict.Value) {
-		if onlyAccepts(v) {
-			v.Fields(strict.Fields{acceptKey: acceptCodec(&template.Accept).read})
-			return
-		}
 		allowed := v.Valid(func(v strict.Value) {
 			if has(v, "bake") {
 				locate(v, "bake").Refuse(bakes.NoOldVersion)
@@ -34,12 +32,13 @@ func (RolloutPlane) OverrideTemplate(template *donav1.StartRolloutRequest, text 
 		if !allowed {
 			return
 		}
-		// Without the key, the codec would select the default gate.
-		for pair := range slices.Chunk(templateCodec(template).write().Content, 2) {
-			if pair[0].Value == "gate" && v.IsMapping() {
-				v.Node().Content = append(v.Node().Content, pair...)
-			}
-		}
-		templateCodec(template).read(v)
+		written := &donav1.StartRolloutRequest{Service: template.Service}
+		settingsCodec(written).then(func(v strict.Value) {
+			resolved := limits.ResolveRollout(limits.WrittenSettings(template), written)
+			resolved.Overrides = template.Overrides // it describes the stored settings
+			proto.Reset(template)
+			proto.Merge(template, resolved)
+			reject(v, rollout.CheckPlan(template))
+		}).read(v)
 	})
 }

@@ -32,7 +32,8 @@ type plan struct {
 	abort  bool                        // the active rollout
 	result *donav1.ServiceChanges
 
-	rollout *donav1.StartRolloutRequest // the document's template with its gate resolved
+	rollout     *donav1.StartRolloutRequest // the template after the document; nil without a rollout section
+	keepsChecks bool                        // its checks are the stored ones
 }
 
 // A step is one request, with the place in the document that causes it.
@@ -57,8 +58,8 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	}
 	p.lintChecks()
 	desired := *p.resolveFlags()
-	p.rollout = p.resolveTemplate()
-	p.lintSteps(p.rollout)
+	p.resolveTemplate(stored)
+	p.checkStoredSecrets()
 	if err := p.lintAcceptList(ctx); err != nil {
 		return nil, err
 	}
@@ -66,9 +67,6 @@ func (r *run) plan(ctx context.Context, d *document) (*plan, error) {
 	// The host sets this for new services, so a file that omits it has not drifted.
 	desired.upstreamTimeoutMs = cmp.Or(desired.upstreamTimeoutMs, stored.upstreamTimeoutMs)
 	p.compare(stored, &desired)
-	if p.change("rollout") != nil && len(d.problems) == 0 {
-		p.warnAboutRemovals(p.base.template, p.rollout)
-	}
 	p.planKillSwitches(&desired)
 	if err := p.checkSteps(ctx); err != nil {
 		return nil, err
@@ -141,7 +139,7 @@ func (p *plan) compare(stored, desired *spec) {
 		switch text := next.text(); {
 		case old.isDefault() && next.isDefault(), text == shownBefore[path].text(), compareUnredacted && text == old.text():
 			continue
-		case path == "rollout" && p.doc.onlyAccepts() && text == old.text(): // the caller supplied no secret
+		case path == "rollout" && p.keepsChecks && text == old.text(): // the caller supplied no secret
 			continue
 		case old == nil:
 			record(path, "create")

@@ -1,10 +1,8 @@
 package apply
 
 import (
-	"cmp"
 	"errors"
 	"reflect"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,39 +10,42 @@ import (
 
 	"github.com/dodona-project/dodona/host/config/strict"
 	"github.com/dodona-project/dodona/host/internal/domain/afterpromotion"
+	"github.com/dodona-project/dodona/host/internal/domain/verdict"
 	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/refusal"
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/internal/comparison"
-	"github.com/dodona-project/dodona/internal/explore"
+	"github.com/dodona-project/dodona/internal/querylint"
 	rehearsalsettings "github.com/dodona-project/dodona/internal/rehearsal/settings"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
 const maxStep = limits.MaxStepSeconds * time.Second
 
-func defaultTemplate() *donav1.StartRolloutRequest { return limits.DefaultTemplate() }
-
+// templateCodec binds a resolved template. It reads and writes only what the user chose.
 func templateCodec(r *donav1.StartRolloutRequest) codec {
-	if r.StepSeconds == 0 { // a new template, about to be read
-		proto.Merge(r, defaultTemplate())
+	written := &donav1.StartRolloutRequest{}
+	if r.StepSeconds > 0 { // otherwise it is about to be read
+		written = limits.WrittenSettings(r)
 	}
-	var gates []string
-	var gate int32
+	return settingsCodec(written).then(func(v strict.Value) {
+		proto.Merge(r, limits.ResolveRollout(nil, written))
+		addsTest := r.Gate == limits.SequentialGate && len(r.Analysis) > len(written.Analysis)
+		if limit := verdict.LimitOf(r).BasisPoints(); addsTest && (limit == 0 || limit > 9900) {
+			locate(v, "max_error").Refuse("must be between 0.01%% and 99%% with the sequential gate")
+			return
+		}
+		reject(v, rollout.CheckPlan(r))
+	})
+}
+
+// settingsCodec binds the written form of a rollout's settings.
+func settingsCodec(r *donav1.StartRolloutRequest) codec {
 	var fields []field
-	queries, maxError := r.Analysis, 100*r.MaxErrorPercent+r.MaxErrorFraction
+	maxError := verdict.LimitOf(r).BasisPoints()
 	for i, s := range limits.RolloutSettings(r) {
 		var c codec
 		switch s.Key {
-		case "gate":
-			gates = s.Choices
-			gate, queries = splitGate(queries, gates)
-			c = enum(&gate, gates...)
-			// With auto, an omitted gate would add a sequential check that r does not have.
-			implied := &donav1.StartRolloutRequest{Auto: r.Auto, Analysis: slices.Clip(r.Analysis)}
-			if limits.SelectGate(implied, ""); len(implied.Analysis) > len(r.Analysis) {
-				c = c.with(explicit)
-			}
 		case acceptKey:
 			c = acceptCodec(&r.Accept)
 		case "max_error":
@@ -52,55 +53,26 @@ func templateCodec(r *donav1.StartRolloutRequest) codec {
 		default:
 			c = settingCodec(s, i)
 		}
-		unset := s.Key == "max_error" && r.MaxErrorPercent == comparison.NoErrorLimit || s.Key == "min_requests" && r.MinRequests == comparison.NoStepMinimum
-		if unset && gates[gate] == comparison.Gate {
-			c.empty = true
-		} else if s.ClientDefault || s.Key == "reshuffle" {
-			c = c.with(explicit)
+		if s.Filled {
+			c.empty = !limits.Overrides(r, s.Field)
 		}
 		if s.Safeguard {
 			c = c.with(notNull)
 		}
 		fields = append(fields, field{s.Key, c, strings.Replace(s.Description, "%s", strings.ReplaceAll(s.Default, ",", ", "), 1)})
 	}
-	fields = append(fields, field{"analysis", messages(&queries, limits.AnalysisQueries, queryCodec), "Your own checks, such as queries, scripts and plugins. The `compare` or `sequential` gate and the rehearsal each count toward the limit."})
+	fields = append(fields, field{limits.ChecksField, messages(&r.Analysis, limits.AnalysisQueries, queryCodec), "Your own checks, such as queries, scripts and plugins. The `compare` or `sequential` gate and the rehearsal each count toward the limit."})
 	return object(fields).then(func(v strict.Value) {
-		r.Analysis, r.MaxErrorPercent, r.MaxErrorFraction = queries, maxError/100, maxError%100
-		explore.ImplyRehearsal(r)
-		if r.GetBakeSeconds() > 0 {
-			r.Rehearse = cmp.Or(r.Rehearse, new(true))
+		r.MaxErrorPercent, r.MaxErrorFraction = maxError/100, maxError%100
+		for _, s := range limits.RolloutSettings(r) {
+			if has(v, s.Key) {
+				limits.Override(r, s.Field)
+			}
 		}
-		var name string
-		if has(v, "gate") {
-			name = gates[gate]
-		} else if r.GetBakeSeconds() > 0 || comparison.SelectedAsAdvisory(r) { // no other gate suits these
-			name = comparison.Gate
+		if has(v, limits.ChecksField) {
+			limits.Override(r, limits.ChecksField)
 		}
-		if _, ok := limits.SelectGate(r, name); !ok {
-			locate(v, "gate").Refuse("cannot be threshold with a check of the sequential provider, which replaces it")
-		} else if name == comparison.Gate {
-			comparison.DefaultLimits(r, has(v, "max_error"), has(v, "min_requests"))
-		} else if len(r.Analysis) > len(queries) && (maxError == 0 || maxError > 9900) {
-			locate(v, "max_error").Refuse("must be between 0.01%% and 99%% with the sequential gate")
-			r.Analysis = queries // or CheckPlan would report it again
-		}
-		reject(v, rollout.CheckPlan(r))
 	})
-}
-
-// splitGate reverses limits.SelectGate. It returns the gate's index and the other checks.
-func splitGate(queries []*donav1.AnalysisQuery, gates []string) (int32, []*donav1.AnalysisQuery) {
-	if comparison.SelectedAsAdvisory(&donav1.StartRolloutRequest{Analysis: queries}) {
-		return int32(slices.Index(gates, comparison.Gate)), queries
-	}
-	others := slices.Clip(queries[:max(len(queries)-1, 0)])
-	for i, gate := range gates {
-		r := &donav1.StartRolloutRequest{Analysis: others}
-		if limits.SelectGate(r, gate); proto.Equal(r, &donav1.StartRolloutRequest{Analysis: queries}) {
-			return int32(i), others
-		}
-	}
-	return 0, queries
 }
 
 // settingCodec binds the setting at an index of limits.RolloutSettings.
@@ -148,7 +120,8 @@ func settingCodec(s limits.RolloutSetting, index int) codec {
 
 // checkPart validates the part of a template at v within an otherwise valid template.
 func checkPart(v strict.Value, copyPart func(*donav1.StartRolloutRequest)) {
-	t := defaultTemplate()
+	t := limits.ResolveRollout(nil, limits.Override(&donav1.StartRolloutRequest{Gate: limits.ThresholdGate}, limits.GateField))
+	t.Gate = ""        // a check may select another
 	t.MaxLatencyMs = 1 // latency_percentile requires a latency limit
 	copyPart(t)
 	t.BakeSeconds = nil // it is valid only together with other settings
@@ -227,6 +200,8 @@ func stepCodec(s *donav1.RolloutStep) codec {
 func queryCodec(q *donav1.AnalysisQuery) codec {
 	upper, lower := number(&q.MaxValue), number(&q.MinValue)
 	upper.empty, lower.empty = q.NoMaxValue, !q.HasMinValue
+	delay := secondsOrZero(&q.DelaySeconds, limits.MaxQueryIntervalSeconds*time.Second)
+	delay.empty = q.DelaySeconds == querylint.DefaultDelaySeconds(q)
 	return object([]field{
 		{"name", text(&q.Name, nil).within("up to 128 bytes").with(required), "Unique name of the check."},
 		{"provider", text(&q.Provider, limits.Name), "The analysis plugin that measures, such as `prometheus`, `http-json`, `webhook`, `exec` for a script, or your own. Default: `prometheus`."},
@@ -237,7 +212,7 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"max", upper.with(notNull), "The highest result that passes. A check without `provider` requires `min` or `max`."},
 		{"timeout", duration(&q.TimeoutMs, time.Millisecond, limits.MaxTestTimeoutMS*time.Millisecond), "Time limit of one measurement. Only a check that runs once may have more than `1m`. Default: `3s`, or `5m` for a check that runs once."},
 		{"interval", duration(&q.IntervalSeconds, time.Second, limits.MaxQueryIntervalSeconds*time.Second), "Time between the measurements of a continuous check. It must not exceed the duration of a step. Default: `1s` during the steps."},
-		{"delay", secondsOrZero(&q.DelaySeconds, limits.MaxQueryIntervalSeconds*time.Second), "How long an event takes to appear in the backend, such as twice the scrape interval. Each step lasts that much longer. Only for a continuous check. Default: `0s`."},
+		{"delay", delay, "How long an event takes to appear in the backend, such as twice the scrape interval. Each step lasts that much longer. Only for a continuous check. Default: `1m` if the URL is that of VictoriaMetrics, Datadog, New Relic, Dynatrace, AWS or Google Cloud, otherwise `0s`."},
 		{"initial_delay", duration(&q.InitialDelaySeconds, time.Second, maxStep), "Time to wait before the first measurement. Not for a `before-traffic` check."},
 		{"failure_limit", count(&q.FailureLimit).upTo(10_000), "How many breaching measurements each step tolerates. One more rolls the canary back. Default: `0`."},
 		{"skip_steps", count(&q.SkipSteps).within("fewer than the steps"), "Skips the check in this many steps at the start. Not for a `before-traffic` check. Default: `0`."},
@@ -246,6 +221,9 @@ func queryCodec(q *donav1.AnalysisQuery) codec {
 		{"advisory", boolean(&q.Advisory), "Records the result without affecting the rollout. To make the `compare` gate advisory, list `{name: " + comparison.CheckName + ", provider: " + comparison.Provider + ", advisory: true}`."},
 	}).then(func(v strict.Value) {
 		q.NoMaxValue, q.HasMinValue = !has(v, "max"), has(v, "min")
+		if !has(v, "delay") {
+			q.DelaySeconds = querylint.DefaultDelaySeconds(q)
+		}
 		switch {
 		case q.NoMaxValue && !q.HasMinValue && q.Provider == "":
 			v.Refuse("requires max or min")

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dodona-project/dodona/host/limits"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
@@ -73,11 +74,8 @@ func parseTemplate(t *testing.T, yaml string) *donav1.StartRolloutRequest {
 }
 
 func TestTemplatesSurviveAnExport(t *testing.T) {
-	if got := parseTemplate(t, "{service: web, rollout: {auto: true}}"); !proto.Equal(got, automaticTemplate()) || !got.Reshuffle || got.Analysis[0].Provider != "sequential" {
-		t.Errorf("auto alone gives %v", got)
-	}
 	for _, keys := range []string{
-		allKeys, "auto: true", "auto: true, gate: threshold, reshuffle: false, min_capacity: 0",
+		allKeys, "auto: true", "", "auto: true, gate: threshold, reshuffle: false, min_capacity: 0",
 		"auto: true, analysis: [{name: own, provider: sequential, config: {limit: 2}}]",
 	} {
 		s := newSpec()
@@ -116,20 +114,20 @@ func TestFlagsAndFilesGiveTheSameRequest(t *testing.T) {
 		if out, err := cmd.CombinedOutput(); len(host.started) == 0 {
 			t.Fatalf("the host got no request: %v\n%s", err, out)
 		}
-		if got := <-host.started; !proto.Equal(got, want) {
+		if got := limits.ResolveRollout(nil, <-host.started); !proto.Equal(got, want) {
 			t.Errorf("the flags give\n%v\nthe file gives\n%v", got, want)
 		}
 		return want
 	}
-	compare("--reshuffle", "") // the only default that differs
-	compare("--reshuffle --gate compare", "gate: compare")
-	compare("--reshuffle --gate compare --max-error 5 --min-requests 20", "gate: compare, max_error: 5, min_requests: 20")
-	const advisory = "gate: compare, analysis: [{name: own, provider: exec}, " + advisoryComparison + "]"
-	compare("--reshuffle --gate compare --provider own=exec --advisory compare", advisory)
-	compare("--reshuffle --provider own=exec --advisory compare --advisory compare", advisory)
-	compare("--reshuffle --gate compare --provider compare=exec --advisory compare", "gate: compare, analysis: [{name: compare, provider: exec, advisory: true}]")
+	compare("", "")
+	compare("--gate compare --reshuffle=false", "gate: compare, reshuffle: false")
+	compare("--max-error 5 --min-requests 20", "max_error: 5, min_requests: 20")
+	const advisory = "analysis: [{name: own, provider: exec}, " + advisoryComparison + "]"
+	compare("--provider own=exec --advisory compare", advisory)
+	compare("--provider own=exec --advisory compare --advisory compare", advisory)
+	compare("--provider compare=exec --advisory compare", "analysis: [{name: compare, provider: exec, advisory: true}]")
 	all := compare(allFlags, allKeys)
-	all.NoTraffic = compare("--reshuffle --no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
+	all.NoTraffic = compare("--no-traffic --steps 100:approve", "no_traffic: true, steps: [{percent: 100, approve: true}]").NoTraffic
 
 	// These fields are options of one run, an older form of schedule, the absence of max, and keys without a flag.
 	notSettings := []string{"supersede", "retry", "steps", "no_max_value", "auto", "accept", "explore_pages", "inspect", "explore_login", "bake_seconds", "share_limit"}

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dodona-project/dodona/host/internal/domain/planner"
+	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -51,15 +51,16 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 		}); err != nil {
 			return nil, err
 		}
-		stored, desired := p.base.spec(), *p.base.spec()
-		p.rollout = p.resolveTemplate()
-		desired.rollout = p.rollout
-		p.compare(stored, &desired)
+		stored := p.base.spec()
+		p.resolveTemplate(stored)
+		if len(d.problems) > 0 {
+			return nil, InvalidFiles(problemsOf(docs))
+		}
 		if err := p.tryNewStrategy(ctx, stored); err != nil {
 			return nil, err
 		}
-		req := proto.CloneOf(cmp.Or(p.template(stored), defaultTemplate()))
-		if req.Service, req.Auto = d.service, false; !p.onlyObserved() {
+		req := rollout.Manual(p.template(stored))
+		if req.Service = d.service; !p.onlyObserved() {
 			req.CanaryVariant = d.variant
 		}
 		trial, probe := Trial{Rollout: req}, stored.probe

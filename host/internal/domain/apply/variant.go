@@ -5,8 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
-
-	"google.golang.org/protobuf/proto"
+	"strings"
 
 	"github.com/dodona-project/dodona/host/rollout"
 	"github.com/dodona-project/dodona/host/store"
@@ -117,27 +116,9 @@ func (p *plan) chooseStable() string {
 	return ""
 }
 
-// template returns the settings of a new rollout. Only an admin can use the literal
-// secrets of a stored template without supplying them.
-func (p *plan) template(stored *spec) *donav1.StartRolloutRequest {
-	switch {
-	case p.doc.onlyAccepts() && !p.caller.Admin:
-		return p.withAcceptList(p.redacted(stored).rollout)
-	case p.change("rollout") != nil:
-		return p.rollout
-	case p.caller.Admin:
-		return stored.rollout
-	}
-	return cmp.Or(p.rollout, p.redacted(stored).rollout)
-}
-
 func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	if r := p.rollout; r != nil && r.MinRequests == 0 && !r.NoTraffic && !comparison.Selected(r) {
 		p.warn("min_requests: 0 still requires one request in each step; for a service without requests, set no_traffic")
-	}
-	endsAuto := p.base.template.GetAuto() && p.rollout != nil && !p.rollout.Auto
-	if endsAuto && !p.doc.hasRolloutKey("auto") {
-		p.warn("this turns off automatic rollouts, because rollout replaces the whole template; to keep them, add auto: true")
 	}
 	stable, latest := p.chooseStable(), p.base.traffic.latest
 	if want := p.doc.variant; want != "" && (stable != "" || p.abort || want == stored.variant) && !p.base.traffic.hasEndpoints(want) {
@@ -152,11 +133,8 @@ func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 		}
 		return nil
 	}
-	req := proto.CloneOf(cmp.Or(p.template(stored), defaultTemplate()))
+	req := rollout.Manual(p.template(stored))
 	req.Service, req.CanaryVariant, req.StableVariant, req.Supersede = p.doc.service, p.doc.variant, stable, p.request.Supersede
-	if req.Auto { // an operator starts this one, but its predecessor is still retired
-		req.Auto, req.StandbySeconds = false, cmp.Or(req.StandbySeconds, new(uint32(rollout.DefaultStandbySeconds)))
-	}
 	if slices.Contains(p.base.traffic.standby, req.CanaryVariant) {
 		return p.planReturn(req)
 	}
@@ -167,11 +145,24 @@ func (p *plan) planRollout(ctx context.Context, stored *spec) (err error) {
 	first := req.Schedule[0].BasisPoints
 	c := &donav1.SettingChange{Path: "variant", Action: "start", Before: stable + "\n", After: req.CanaryVariant + "\n", MovedBasisPoints: first}
 	c.Impact = []string{fmt.Sprintf("starts a rollout; step 1 of %d moves %s of users to %s", len(req.Schedule), formatShare(first), req.CanaryVariant)}
+	addImpact(c, "uses the %s gate, and the steps %s", req.Gate, describeSteps(req.Schedule))
 	if latest.Active {
 		c.Impact = append(c.Impact, "replaces the rollout of "+latest.Canary)
 	}
 	p.result.Changes = append(p.result.Changes, c)
 	return nil
+}
+
+func describeSteps(schedule []*donav1.RolloutStep) string {
+	var steps []string
+	for _, step := range schedule {
+		text := formatShare(step.BasisPoints)
+		if step.Approval {
+			text += " with an approval"
+		}
+		steps = append(steps, text)
+	}
+	return strings.Join(steps, ", ")
 }
 
 // planAbort returns to the stable variant of the active rollout. That requires supersede,
@@ -223,8 +214,11 @@ func (p *plan) prepare(ctx context.Context, req *donav1.StartRolloutRequest) (*r
 			return nil, err
 		}
 	}
-	if p.dryRun {
-		req.Analysis = nil // a diff sends no preflight queries
+	if p.dryRun { // a diff calls no plugin, so it omits the checks and what depends on them
+		req = &donav1.StartRolloutRequest{
+			Service: req.Service, CanaryVariant: req.CanaryVariant, StableVariant: req.StableVariant, Supersede: req.Supersede,
+			Schedule: req.Schedule, StepSeconds: req.StepSeconds,
+		}
 	}
 	return p.Rollouts.Prepare(ctx, req)
 }

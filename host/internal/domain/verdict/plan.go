@@ -21,7 +21,7 @@ const (
 
 	// SequentialProvider is the plugin of the sequential gate. SequentialLimit is the key of its
 	// error limit, in percent.
-	SequentialProvider = "sequential"
+	SequentialProvider = limits.SequentialGate
 	SequentialLimit    = "limit"
 )
 
@@ -59,21 +59,20 @@ type Plan struct {
 	noErrorLimit, noStepMinimum bool
 }
 
-// PlanOf resolves a request. A request has no field for the gate, so this is the only place that
-// infers it from the queries and limits.
+// PlanOf interprets settings that have their gate and its check; see [limits.WithGate].
 func PlanOf(spec *donav1.StartRolloutRequest) Plan {
 	p := Plan{
 		Canary: spec.GetCanaryVariant(), Stable: spec.GetStableVariant(),
 		StepDuration: units.Seconds(spec.GetStepSeconds()), Limit: LimitOf(spec), Spec: spec,
 	}
-	if slices.ContainsFunc(spec.GetAnalysis(), IsSequential) {
+	p.Limit.CountsOnly = slices.ContainsFunc(spec.GetAnalysis(), IsSequential)
+	switch spec.GetGate() {
+	case limits.SequentialGate:
 		p.Gate = Sequential
-		p.Limit.CountsOnly = true
-	}
-	if i := slices.IndexFunc(spec.GetAnalysis(), comparison.IsGate); i >= 0 {
+	case comparison.Gate:
 		p.Gate = Compare
-		p.gateQuery = i
-		p.advisory = spec.GetAnalysis()[i].GetAdvisory()
+		p.gateQuery = slices.IndexFunc(spec.GetAnalysis(), comparison.IsGate)
+		p.advisory = comparison.SelectedAsAdvisory(spec)
 		p.noErrorLimit = spec.GetMaxErrorPercent() == comparison.NoErrorLimit
 		p.noStepMinimum = spec.GetMinRequests() == comparison.NoStepMinimum
 	}

@@ -23,12 +23,9 @@ var now = time.Unix(1e9, 0)
 // The settings are in protobuf text format.
 func healthy(t *testing.T, gate, settings string) *Input {
 	t.Helper()
-	spec, more := limits.DefaultTemplate(), &donav1.StartRolloutRequest{}
+	spec := limits.ResolveRollout(nil, limits.Override(&donav1.StartRolloutRequest{Gate: gate}, limits.GateField))
+	more := &donav1.StartRolloutRequest{}
 	spec.Service, spec.StableVariant, spec.CanaryVariant = "web", "v1", "v2"
-	limits.SelectGate(spec, gate)
-	if gate == comparison.Gate {
-		comparison.DefaultLimits(spec, false, false)
-	}
 	if err := prototext.Unmarshal([]byte(settings), more); err != nil {
 		t.Fatal(err)
 	}

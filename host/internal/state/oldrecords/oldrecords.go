@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	statev1 "github.com/dodona-project/dodona/proto/state/v1"
 )
 
@@ -24,6 +25,10 @@ func Convert(record proto.Message) {
 	switch r := record.(type) {
 	case *statev1.Rollout:
 		convertRollout(r)
+	case *donav1.StartRolloutRequest: // a service's template
+		convertGate(r)
+	case *statev1.BakeCalls:
+		convertGate(r.Evidence.GetSpec())
 	case *statev1.VariantHistory:
 		convertHistory(r)
 	case *statev1.Weights:

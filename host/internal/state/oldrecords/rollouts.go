@@ -15,6 +15,7 @@ func convertRollout(r *statev1.Rollout) {
 	if r.GetId() == "" {
 		return
 	}
+	convertGate(r.Spec)
 	convertRollout(r.Previous)
 	convertChecks(r.Analysis...)
 	convertChecks(r.BuiltinChecks...)

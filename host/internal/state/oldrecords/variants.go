@@ -12,6 +12,8 @@ func convertHistory(h *statev1.VariantHistory) {
 	for _, v := range h.Variants {
 		convertVariant(v)
 	}
+	convertGate(h.PromotionWatch.GetSpec())
+	convertGate(h.BakeRollback.GetSpec())
 	convertChecks(h.PromotionWatch.GetRejected()...)
 	for _, check := range h.PromotionWatch.GetChecks() {
 		convertChecks(check.Result)

@@ -40,16 +40,12 @@ const (
 
 // defaultRollout has a gate's default settings.
 func defaultRollout(gate string) *donav1.StartRolloutRequest {
-	r := limits.DefaultTemplate()
-	r.Service, r.StableVariant, r.CanaryVariant = web, stable, canary
-	switch gate {
-	case comparison.Gate:
-		r.MaxErrorPercent, r.MinRequests, r.Analysis = comparison.NoErrorLimit, comparison.NoStepMinimum, []*donav1.AnalysisQuery{comparison.Query()}
-	case fixedGate:
+	r := &donav1.StartRolloutRequest{Service: web, StableVariant: stable, CanaryVariant: canary, Gate: gate}
+	r = limits.ResolveRollout(nil, limits.Override(r, limits.GateField))
+	if gate == fixedGate {
+		r.Gate = limits.ThresholdGate
 		r.MaxErrorPercent, r.MinRequests, r.StepSeconds = 100, 1, 60
 		r.Analysis = []*donav1.AnalysisQuery{{Name: fixedGate, Provider: fixedGate, NoMaxValue: true}}
-	default:
-		limits.SelectGate(r, gate)
 	}
 	return r
 }

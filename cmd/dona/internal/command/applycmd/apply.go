@@ -88,7 +88,8 @@ func applyCommand(a *cliapp.App, watch WatchFunc) *cobra.Command {
   dona apply -f checkout.yaml --wait`,
 		Long: `The files define policy, flags, segments, ingress, sharing and the rollout template.
 Changing "variant" starts a rollout. Each service changes in one transaction, and nothing
-changes if any file is invalid.
+changes if any file is invalid. If "variant" was rolled back or aborted, the other settings
+still apply, and the exit code is 1.
 
 --dry-run evaluates the files' checks instead. To preview the changes, use dona diff. The
 default --timeout of both commands is one minute.`,
@@ -104,8 +105,11 @@ default --timeout of both commands is one minute.`,
 				if err != nil {
 					return err
 				}
-				if err := showChanges(a, reply, unchanged, render.Applied); err != nil || !wait {
+				if err := showChanges(a, reply, unchanged, render.Applied); err != nil {
 					return err
+				}
+				if !wait {
+					return checkRestarted(reply.Services)
 				}
 				return awaitVariants(a, c, reply.Services, watch)
 			})
@@ -202,12 +206,27 @@ func showChanges(a *cliapp.App, reply *donav1.ApplyReply, failure string, format
 	return f
 }
 
+// checkRestarted fails if a file names a variant whose rollout has failed. A return to stable that
+// waits for its endpoints is no failure, because it completes by itself.
+func checkRestarted(services []*donav1.ServiceChanges) error {
+	for _, s := range services {
+		if s.Blocked != "" && s.Blocked != "rollout_active" {
+			return blockedError(s)
+		}
+	}
+	return nil
+}
+
+func blockedError(s *donav1.ServiceChanges) error {
+	return cliapp.Failf("ENDED", "%s: the desired variant is not being rolled out (%s)", s.Service, strings.ReplaceAll(s.Blocked, "_", " "))
+}
+
 // awaitVariants waits for every rollout, also after one has failed.
 func awaitVariants(a *cliapp.App, c *cliapp.Conn, services []*donav1.ServiceChanges, watch WatchFunc) (first error) {
 	for _, s := range services {
 		var err error
 		if s.Blocked != "" {
-			err = cliapp.Failf("ENDED", "%s: the desired variant is not being rolled out (%s)", s.Service, strings.ReplaceAll(s.Blocked, "_", " "))
+			err = blockedError(s)
 		} else if s.RolloutId != "" {
 			err = watch(a, c, s.Service, s.RolloutId, 0)
 			a.Screen.Keep()

@@ -53,7 +53,7 @@ func (q *queryFlags) add(fl *pflag.FlagSet) {
 	fl.StringArrayVar(&q.provider, "provider", nil, "analysis plugin of a check, as `NAME=PLUGIN`; adds the check if no --query has that name (default prometheus)")
 	fl.StringArrayVar(&q.timeout, "query-timeout", nil, "timeout of one measurement, as `NAME=DURATION`; at most 1m, or 30m with --when (default 3s, or 5m with --when)")
 	fl.StringArrayVar(&q.interval, "query-interval", nil, "time between measurements, as `NAME=DURATION` (default 1s)")
-	fl.StringArrayVar(&q.dataDelay, "query-delay", nil, "how long an event takes to appear in the backend, as `NAME=DURATION`; each step lasts that much longer")
+	fl.StringArrayVar(&q.dataDelay, "query-delay", nil, "how long an event takes to appear in the backend, as `NAME=DURATION`; each step lasts that much longer (default 1m for a backend that is known to lag)")
 	fl.StringArrayVar(&q.config, "provider-config", nil, "configuration of a check's plugin, as `NAME=JSON` or NAME=@FILE")
 	fl.StringArrayVar(&q.delay, "initial-delay", nil, "time to wait before a check's first measurement, as `NAME=DURATION`")
 	fl.StringArrayVar(&q.failures, "failure-limit", nil, "breaching measurements to tolerate in each step, as `NAME=COUNT` (default 0)")

@@ -44,10 +44,9 @@ type deployFlags struct {
 func deployStartCommand(a *cliapp.App) *cobra.Command {
 	var f deployFlags
 	cmd := &cobra.Command{
-		Use:   "start SERVICE --release NUMBER --strategy STRATEGY",
-		Short: "Deploy a release",
-		Example: `  dona deploy start checkout --release 7 --strategy canary --stable v1 --gate compare \
-    --region eu-west --watch`,
+		Use:     "start SERVICE --release NUMBER --strategy STRATEGY",
+		Short:   "Deploy a release",
+		Example: `  dona deploy start checkout --release 7 --strategy canary --stable v1 --region eu-west --watch`,
 		Long: `The deployment waits until the release's variant has an endpoint in each --region and none
 of another release, then shifts traffic:
 
@@ -55,7 +54,7 @@ of another release, then shifts traffic:
               which stays on standby
   recreate    the same, but without a standby unless you pass --standby; the
               release may reuse the variant that serves
-  canary      in steps, with the flags of "dona rollout start"
+  canary      in steps, with the stored settings and the flags of "dona rollout start"
 
 Of those flags, blue-green and recreate accept only --min-capacity and --standby.`,
 		Args: cliapp.Args("SERVICE"),
@@ -132,7 +131,7 @@ func (f *startFlags) has(name string) bool {
 
 func startDeployment(a *cliapp.App, c *cliapp.Conn, service string, request *donav1.StartDeploymentRequest, f *deployFlags) error {
 	warnAboutChecks(a, request.Canary)
-	d, err := cliapp.Call(c, "deployment of "+service, c.Control.StartDeployment, request)
+	d, err := callAndNote(a, c, "deployment of "+service, c.Control.StartDeployment, request)
 	if err != nil {
 		return err
 	}

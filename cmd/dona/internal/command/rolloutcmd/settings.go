@@ -13,7 +13,6 @@ import (
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/explore"
 	"github.com/dodona-project/dodona/internal/safepath"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -33,7 +32,8 @@ func (f *settingFlags) add(fl *pflag.FlagSet) {
 		}
 		s.Usage = usageWithLimit(s)
 		f.values[s.Flag] = defineFlag(fl, s)
-		if flag := fl.Lookup(s.Flag); s.Default != "" {
+		// The help shows the host's default, unless it depends on other settings.
+		if flag := fl.Lookup(s.Flag); s.Default != "" && !strings.Contains(s.Usage, " (default") {
 			if err := flag.Value.Set(s.Default); err != nil {
 				panic(err)
 			}
@@ -105,23 +105,22 @@ func store(s limits.RolloutSetting, value any) error {
 	return nil
 }
 
-// parse returns a request with the settings and the checks of queries.
+// parse returns a request with only the flags that the user passed. The host adds the rest.
 func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.StartRolloutRequest, err error) {
-	r = &donav1.StartRolloutRequest{}
-	var gate string
+	r = limits.Override(&donav1.StartRolloutRequest{})
 	for _, s := range limits.RolloutSettings(r) {
-		if s.Flag == "" {
+		if !f.set.Changed(s.Flag) {
 			continue
 		}
+		limits.Override(r, s.Field)
 		switch text := f.set.Lookup(s.Flag).Value.String(); {
-		case !s.ClientDefault && !f.set.Changed(s.Flag): // the host applies the default
 		case s.Key == "steps":
 			if r.Schedule, err = parseSteps(text); err != nil {
 				return nil, err
 			}
 		case s.Key == "gate":
-			if gate = text; !slices.Contains(s.Choices, gate) {
-				err = fmt.Errorf("must be %s, got %s", strings.Join(s.Choices, " or "), limits.Quote(gate))
+			if r.Gate = text; !slices.Contains(s.Choices, text) {
+				err = fmt.Errorf("must be %s, got %s", strings.Join(s.Choices, " or "), limits.Quote(text))
 			}
 		case s.Key == "explore":
 			r.Explore, err = text, explore.CheckMode(text)
@@ -147,37 +146,20 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 			return nil, cliapp.Usagef("--%s %v", s.Flag, err)
 		}
 	}
-	explore.ImplyRehearsal(r)
-	if len(r.RehearsePaths)+len(r.RehearseExclude) > 0 && !r.GetRehearse() {
+	if len(r.RehearsePaths)+len(r.RehearseExclude) > 0 && !limits.ResolveRollout(nil, r).GetRehearse() {
 		return nil, cliapp.Usagef("--rehearse-path and --rehearse-exclude require --rehearse")
 	}
 	if r.Analysis, err = queries.parse(a); err != nil {
 		return nil, err
 	}
-	if gate == "" && comparison.SelectedAsAdvisory(r) { // the default gate would decide in its place
-		gate = comparison.Gate
+	if len(r.Analysis) > 0 {
+		limits.Override(r, limits.ChecksField)
 	}
-	check, ok := limits.SelectGate(r, gate)
-	if !ok {
-		return nil, cliapp.Usagef("--gate threshold cannot be combined with a check of the sequential provider, which replaces it")
-	}
-	if r.MinRequests == 0 && !r.NoTraffic {
+	if f.set.Changed("min-requests") && r.MinRequests == 0 && !r.NoTraffic {
 		a.Warnf("--min-requests 0 still requires one request in each step; for a service without requests, use --no-traffic")
-	}
-	if gate == comparison.Gate {
-		comparison.DefaultLimits(r, f.set.Changed("max-error"), f.set.Changed("min-requests"))
 	}
 	for _, warning := range safepath.PrefixWarnings(r.RehearseExclude) {
 		a.Warnf("--rehearse-exclude %s", warning)
-	}
-	if warning := comparison.StepsWarning(r, limits.DefaultTemplate(), "--evidence-wait 10m"); warning != "" {
-		a.Warnf("%s", warning)
-	}
-	// A sequential test cannot use 0, so --max-error 0 selects config.limit.
-	limit := float64(100*r.MaxErrorPercent+r.MaxErrorFraction) / 100
-	if own := check.GetConfig().GetFields()["limit"].GetNumberValue(); f.set.Changed("max-error") && limit > 0 && own > limit {
-		a.Warnf("check %s sets config.limit to %g; using the stricter --max-error %g", limits.Quote(check.GetName()), own, limit)
-		delete(check.Config.Fields, "limit")
 	}
 	return r, nil
 }

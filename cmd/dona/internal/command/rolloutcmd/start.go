@@ -2,6 +2,7 @@ package rolloutcmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,11 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/dodona-project/dodona/cmd/dona/internal/cliapp"
 	"github.com/dodona-project/dodona/cmd/dona/internal/render"
 	"github.com/dodona-project/dodona/host/limits"
-	"github.com/dodona-project/dodona/internal/comparison"
 	"github.com/dodona-project/dodona/internal/querylint"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
@@ -33,27 +35,29 @@ func startCommand(a *cliapp.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "start SERVICE --canary VARIANT --stable VARIANT",
 		Short: "Start a canary rollout",
-		Example: `  dona rollout start checkout --canary v2 --stable v1 --gate compare --watch
+		Example: `  dona rollout start checkout --canary v2 --stable v1 --watch
 
   # Wait for approval, then send 0.5% of the traffic for two minutes.
-  dona rollout start checkout --canary v2 --stable v1 --gate compare \
-    --steps 0:approve,0.5:2m,25,100 --evidence-wait 10m --reshuffle
+  dona rollout start checkout --canary v2 --stable v1 --steps 0:approve,0.5:2m,25,100
 
   # Add a check from an analysis plugin.
-  dona rollout start checkout --canary v2 --stable v1 --gate compare \
+  dona rollout start checkout --canary v2 --stable v1 \
     --prometheus http://127.0.0.1:9090 \
     --query 'p99=histogram_quantile(0.99, sum by (le) (rate(latency_bucket{variant="{{canary}}"}[{{elapsed}}])))' \
     --max p99=0.5 --query-delay p99=1m
 
   # Run an installed script against the canary before it receives any traffic.
-  dona rollout start checkout --canary v2 --stable v1 --gate compare \
+  dona rollout start checkout --canary v2 --stable v1 \
     --provider smoke=exec --when smoke=before-traffic`,
 		Long: `The canary receives each step's share of the traffic in turn, and advances when the step
 duration has elapsed and every check passes. A breach rolls it back. Missing data holds it
 at the current step.
 
-The gate evaluates the calls that clients report. --gate compare is recommended:
-it tests whether the canary is worse than stable, and needs no thresholds.
+The rollout starts from the service's stored rollout settings, and flags override them.
+A check is added to the stored ones, unless it has the name of one.
+
+The default gate compares the calls that clients report, and tests whether the canary is
+worse than stable. It needs no thresholds.
 An error or latency limit that you set replaces that part of the comparison.
 With --advisory compare, your own checks receive the comparison and decide instead.
 
@@ -150,16 +154,10 @@ func warnAboutChecks(a *cliapp.App, r *donav1.StartRolloutRequest) {
 func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutRequest, f *startFlags) error {
 	service := request.GetService()
 	warnAboutChecks(a, request)
-	if _, err := cliapp.Call(c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
+	if _, err := callAndNote(a, c, "rollout of "+service, c.Control.StartRollout, request); err != nil {
 		return err
 	}
 	warnAboutBackends(a, c, request)
-	// With an empty gate, SelectGate only finds a sequential check from --analysis-file.
-	sequential, _ := limits.SelectGate(request, "")
-	choseGate := sequential != nil || f.settings.set.Changed("gate") || comparison.SelectedAsAdvisory(request)
-	if !choseGate && !request.NoTraffic {
-		a.Warnf("the default --gate threshold often rolls back a healthy canary; --gate compare is recommended")
-	}
 	if !f.watch {
 		return showRollout(a, c, service)
 	}
@@ -169,6 +167,18 @@ func startRollout(a *cliapp.App, c *cliapp.Conn, request *donav1.StartRolloutReq
 		}
 	}
 	return watchLatest(a, c, service, time.Duration(request.GetStepSeconds())*time.Second)
+}
+
+// callAndNote makes a call that starts a rollout, and prints how the service's stored settings apply.
+func callAndNote[Q, R any](a *cliapp.App, c *cliapp.Conn, operation string, rpc func(context.Context, Q, ...grpc.CallOption) (R, error), request Q) (R, error) {
+	var trailer metadata.MD
+	reply, err := cliapp.Call(c, operation, func(ctx context.Context, request Q, _ ...grpc.CallOption) (R, error) {
+		return rpc(ctx, request, grpc.Trailer(&trailer))
+	}, request)
+	for _, note := range trailer.Get(limits.StoredSettingsTrailer) { // they may also explain an error
+		a.Note("note: " + render.Clean(note))
+	}
+	return reply, err
 }
 
 // warnAboutBackends prints the host's warnings about the checks of a rollout that has started.
