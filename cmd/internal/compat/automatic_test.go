@@ -13,10 +13,10 @@ import (
 
 // storeAutomaticServices creates one service with dona run and one from a file without a
 // gate. The returned function checks that their next rollouts use the gate that the release
-// gave them.
+// gave them, until the file is applied again.
 func (d *deployment) storeAutomaticServices() (check func()) {
-	services := []string{"created", "applied"}
-	gates := map[string]string{"created": "compare", "applied": "sequential"}
+	services := []string{"created", "applied", "reapplied"}
+	gates := map[string]string{"created": "compare", "applied": "sequential", "reapplied": "compare"}
 	providers := map[string]string{"sequential": "sequential", "compare": "dona-compare"}
 	run := func(v version, service, variant string) {
 		// The instance only has to listen, and a proxy does.
@@ -24,7 +24,9 @@ func (d *deployment) storeAutomaticServices() (check func()) {
 			v.program("dona"), "proxy", "--identity", d.Path(service), "--service", service, "--listen", "127.0.0.1:{port}")
 	}
 	export := func(service string) string { return query(d, &donav1.ExportReply{}, "export "+service).GetContent() }
-	d.dona("apply -f", d.Write("no-gate.yaml", "{service: applied, rollout: {auto: true, steps: [20, 100], step: 1h}}"))
+	for _, service := range services[1:] {
+		d.dona("apply -f", d.Write("no-gate.yaml", "{service: "+service+", rollout: {auto: true, steps: [20, 100], step: 1h}}"))
+	}
 	for _, service := range services {
 		d.enroll("--service "+service, service)
 		run(released, service, "v1")
@@ -34,10 +36,12 @@ func (d *deployment) storeAutomaticServices() (check func()) {
 	}
 
 	return func() {
+		for _, service := range services {
+			d.dona("diff --prune -f", service+".yaml") // fails if anything would change
+		}
 		_, err := d.Run(current.program("dona"), "--timeout=1m", "apply", "-f", "no-gate.yaml")
 		must(d.t, err)
 		for _, service := range services {
-			d.dona("diff --prune -f", service+".yaml") // fails if anything would change
 			run(current, service, "v2")
 		}
 		for _, service := range services {
@@ -50,8 +54,8 @@ func (d *deployment) storeAutomaticServices() (check func()) {
 				}
 				return nil
 			})
-			if got := export(service); !strings.Contains(got, "gate: "+gate) {
-				d.t.Errorf("the template lost its gate:\n%s", got)
+			if got := export(service); strings.Contains(got, "gate: sequential") != (gate == "sequential") {
+				d.t.Errorf("want the %s gate in the template:\n%s", gate, got)
 			}
 		}
 	}

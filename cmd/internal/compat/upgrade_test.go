@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -156,10 +157,31 @@ func (d *deployment) awaitUnredactedPolicy() {
 func (d *deployment) expectRecords(after, before map[string]proto.Message) {
 	d.t.Helper()
 	for name, got := range after {
-		if proto.Size(got) == 0 || !proto.Equal(got, before[name]) {
+		if proto.Size(got) == 0 || !proto.Equal(withoutDefaults(got), withoutDefaults(before[name])) {
 			d.t.Errorf("%s after the change of version:\n%v\nbefore:\n%v", name, got, before[name])
 		}
 	}
+}
+
+// exportedDefaults matches the rollout settings that hosts up to 0.9.0 export although nobody wrote them.
+var exportedDefaults = regexp.MustCompile(`(?m)^  (steps:\n    - 5%\n    - 25%\n    - 50%\n    - 100%|step: 30s|gate: compare|max_error: 5%|min_requests: 20|reshuffle: true)\n`)
+
+// withoutDefaults makes the records of different releases comparable. Later ones name the gate of a
+// rollout, and export no defaults.
+func withoutDefaults(record proto.Message) proto.Message {
+	record = proto.Clone(record)
+	switch r := record.(type) {
+	case *donav1.ExportReply:
+		r.Content = exportedDefaults.ReplaceAllString(r.Content, "")
+		r.Revision = "" // a hash of the text
+	case *donav1.ListRolloutsReply:
+		for _, rollout := range r.Rollouts {
+			if rollout.Spec != nil {
+				rollout.Spec.Gate = ""
+			}
+		}
+	}
+	return record
 }
 
 // records returns the stored state that an upgrade must not change.

@@ -151,7 +151,7 @@ func (s *shop) testCanary() {
 	defer s.sendTraffic()()
 	s.operate("policy set checkout --hold-new-variants")
 	s.deploy("v2")
-	s.operate("rollout start checkout --canary v2 --stable v1 --steps 50:approve,100 --step 1s")
+	s.operate("rollout start checkout --canary v2 --stable v1 --gate threshold --steps 50:approve,100 --step 1s")
 
 	s.hosts[0].Kill()
 	s.replace(2, func() {})

@@ -97,7 +97,7 @@ func TestOneDeployment(t *testing.T) {
 	root.serveMetrics()
 	var services []string
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == "unconfigured" || name == "manual" }) {
-		services = append(services, "service: "+name+"\nrollout: {auto: true, no_traffic: true, step: 1s, steps: [10, {percent: 100, approve: true}]}\n")
+		services = append(services, "service: "+name+"\nrollout: {auto: true, gate: sequential, no_traffic: true, step: 1s, steps: [10, {percent: 100, approve: true}]}\n")
 	}
 	r.write("services.yaml", strings.Join(services, "---\n"))
 	r.operate("apply -f services.yaml")

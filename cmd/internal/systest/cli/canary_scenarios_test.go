@@ -180,7 +180,8 @@ func (sc scenario) run(t *trial, path func(*trial) caller) {
 	// A failing gRPC method has its own check, which would race with the one under test.
 	t.distinctMethods = sc.rollback != ""
 	call := path(t)
-	t.sh("dona rollout start %s --canary v2 --stable v1 --steps %s --step 3s %s", t.service, cmp.Or(sc.steps, "50,100"), sc.flags)
+	// The scenarios are about the threshold gate, unless their flags name another.
+	t.sh("dona rollout start %s --canary v2 --stable v1 --gate threshold --steps %s --step 3s %s", t.service, cmp.Or(sc.steps, "50,100"), sc.flags)
 	t.await("the first step", func(st *donav1.StatusReply) bool { return st.GetRollout().GetStepPercent() > 0 })
 	defer t.generate(sc, call)()
 	if sc.during != nil {

@@ -57,7 +57,7 @@ func TestCommandsGateRolloutsAndEjectEndpoints(t *testing.T) {
 	s.setenv("DONA_PLUGIN_DIR=cluster/plugins")
 	broken := s.serveVariants()
 	s.Write("smoke.sh", "#!/bin/sh\nif [ \"$DONA_CHECK_CANARY\" = v2 ]; then\n  echo checkout is broken; exit 2\nfi\necho fine\n")
-	const rollout = "dona rollout start web --stable v1 --steps 100 --step 2s --min-requests 1 --provider smoke=exec --watch --canary "
+	const rollout = "dona rollout start web --stable v1 --gate threshold --steps 100 --step 2s --min-requests 1 --provider smoke=exec --watch --canary "
 	s.expectFailure(rollout+"v2", "command smoke is not installed")
 	s.sh("dona plugin install --exec smoke smoke.sh; dona plugin call analysis/exec --name smoke --canary v3")
 	s.expectFailure(rollout+"v2", "exit code 2: checkout is broken")
@@ -91,7 +91,7 @@ basic_auth_users: {dona: "$2b$04$CoRrcMoAzRID2f5X2Mp1VOuSts6JcX/UVGlw8lVk2hqOZgM
 	s.awaitOutput("curl -fs --cacert server.pem --cert client.pem --key client.key -u dona:test-password https://"+address+"/-/ready", "Ready")
 	s.startMTLSHost("web")
 	s.serveVariants()
-	rollout := "dona rollout start web --stable v1 --steps 100 --step 2s --min-requests 1 --max q=1 --query-timeout q=1m --watch --prometheus https://" + address
+	rollout := "dona rollout start web --stable v1 --gate threshold --steps 100 --step 2s --min-requests 1 --max q=1 --query-timeout q=1m --watch --prometheus https://" + address
 	s.expectFailure(rollout+" --canary v2 --query q=0", "unknown authority")
 
 	s.Write("cluster/password", "wrong-password\n")

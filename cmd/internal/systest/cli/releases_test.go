@@ -45,7 +45,7 @@ require("http").createServer((request, response) => {
   response.end(version);
 }).listen(process.env.PORT, "127.0.0.1");
 `
-	releaseTemplate = "service: %s\nrollout: {auto: true, steps: [%s, 100], step: 1s, max_error: 25%%, standby: 2s, hang_after: 5s}\n"
+	releaseTemplate = "service: %s\nrollout: {auto: true, gate: sequential, steps: [%s, 100], step: 1s, max_error: 25%%, standby: 2s, hang_after: 5s}\n"
 )
 
 // releasedApps maps each service to its command.

@@ -103,7 +103,7 @@ func TestRunKeepsItsPortAndMarksOnlyARetirement(t *testing.T) {
 	s.mustPrint(0, "no traffic is moved", "sed 's/&observed//' web.yaml | dona apply -f -")
 	s.mustPrint(0, "starts a rollout", "dona diff --retry -f web.yaml || true")
 	s.mustPrint(0, "starts a rollout", "sed s/v1/v3/g web.yaml | dona diff -f - || true")
-	s.mustPrint(0, "turns off automatic rollouts", "echo '{service: web, rollout: {max_latency: 1s}}' | dona apply -f -")
+	s.mustPrint(0, "kept without --prune: rollout.auto", "echo '{service: web, rollout: {max_latency: 1s}}' | dona apply -f -")
 }
 
 // The host and the application share a network namespace, in which the route to the host

@@ -50,7 +50,7 @@ func TestSmokeTestStopsABadVersionBeforeAnyUserRequest(t *testing.T) {
 	}
 	s.Write("smoke.sh", script)
 	s.sh("dona plugin install --exec smoke smoke.sh")
-	const rollout = "dona rollout start web --stable v1 --steps 100 --step 1s --min-requests 1 --provider smoke=exec --when smoke=before-traffic --watch --canary "
+	const rollout = "dona rollout start web --stable v1 --gate threshold --steps 100 --step 1s --min-requests 1 --provider smoke=exec --when smoke=before-traffic --watch --canary "
 	register(2, "v2")
 	s.expectFailure(rollout+"v2", "returned error: 500")
 	register(3, "v3")

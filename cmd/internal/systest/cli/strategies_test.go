@@ -46,7 +46,7 @@ func TestAStrategyThatExcludesTheCanaryCausesNoOutage(t *testing.T) {
 	}
 
 	const cause = "strategy one-region gives no traffic to any endpoint of v2"
-	s.sh("dona rollout start web --stable v1 --canary v2 --steps 25,100 --step 1s --min-requests 1")
+	s.sh("dona rollout start web --stable v1 --canary v2 --gate threshold --reshuffle=false --steps 25,100 --step 1s --min-requests 1")
 	s.untilPrinted(cause, "dona rollout status web")
 	s.expectFailure("dona rollout promote web --all", cause)
 	awaitVariant("v1")

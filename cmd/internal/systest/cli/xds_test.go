@@ -73,7 +73,7 @@ func (s *xdsSite) startCluster() {
 
 // promote gives the canary traffic in the same moment that clients first learn of it.
 func (s *xdsSite) promote() {
-	const start = "dona rollout start web --stable v1 --canary v2 --steps 30.5,100 --step 1s"
+	const start = "dona rollout start web --stable v1 --canary v2 --gate threshold --steps 30.5,100 --step 1s"
 	s.expect(s.callDuring(s.clients, start, "v1"), "PENDING")
 	s.serveName(s.registry, "v2.us", "us", nil)
 	s.serveName(s.registry, "v2", "eu", nil)
@@ -83,7 +83,7 @@ func (s *xdsSite) promote() {
 
 // rollBack uses the reports of one client at a time.
 func (s *xdsSite) rollBack() {
-	const start = "dona rollout start web --stable v2 --steps 50,100 --step 10m --watch --canary "
+	const start = "dona rollout start web --stable v2 --gate threshold --steps 50,100 --step 10m --watch --canary "
 	for one := range slices.Chunk(s.clients, 1) {
 		failing, unreachable := "failing-"+one[0].name, "unreachable-"+one[0].name
 		s.serveName(s.registry, failing, "eu", errInjected)
@@ -138,7 +138,7 @@ func (s *xdsSite) restartHosts() {
 	s.must(s.hosts[0].Start())
 	s.awaitOutput("dona services", "web")
 	s.serveName(s.registry, "v3", "eu", nil)
-	s.expect(s.callDuring(s.clients, "dona rollout start web --stable v1 --canary v3 --steps 100 --step 1s --watch", "v1", "v3"), "PROMOTED")
+	s.expect(s.callDuring(s.clients, "dona rollout start web --stable v1 --canary v3 --gate threshold --steps 100 --step 1s --watch", "v1", "v3"), "PROMOTED")
 	s.converge(s.clients, "", "v3", "v1")
 }
 

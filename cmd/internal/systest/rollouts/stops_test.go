@@ -191,7 +191,7 @@ func TestBadCanaryIsRolledBackWithoutReplicas(t *testing.T) {
 	master := system.StartRedis()
 	replica := system.StartReplica(master)
 	s := newSite(t, system.StartClusterOn(master, "store.redis.replicas: 1\n", "a"), "10m")
-	s.MustDona("apply -f", s.Write("web.yaml", "service: web\npolicy: {residency: {allowed_regions: [eu], rule_id: eu-only}}\nrollout: {auto: true, steps: [50, 100], step: 10m}"))
+	s.MustDona("apply -f", s.Write("web.yaml", "service: web\npolicy: {residency: {allowed_regions: [eu], rule_id: eu-only}}\nrollout: {auto: true, gate: sequential, steps: [50, 100], step: 10m}"))
 	s.run("v1", "v1")
 	s.awaitVariant("v1", "SERVING")
 	_, url := s.startProxy("proxy", s.Link(), 1)

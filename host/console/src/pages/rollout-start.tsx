@@ -13,7 +13,7 @@ import { apply, diff, serviceFile } from "../service-file";
 
 type Plan = Awaited<ReturnType<typeof loadPlan>>;
 
-/** Previews the rollout, with the service's template or else the host's defaults, as YAML. */
+/** Previews the rollout, with the service's stored settings as YAML. */
 async function loadPlan(service: string, variant: string, from: string) {
   const file = serviceFile(service, [
     ["variant", JSON.stringify(variant)],
@@ -23,10 +23,8 @@ async function loadPlan(service: string, variant: string, from: string) {
   const preview = await diff(request);
   const { content = "" } = await call("Export", { service });
   const template = /^rollout:\n((?: .*\n)*)/m.exec(content)?.[1]?.replace(/^ {2}/gm, "");
-  const defaults = async () =>
-    (await diff(serviceFile(service, [["rollout", "{}"]]))).changes?.find((c) => c.path === "rollout")?.after;
   const change = preview.changes?.find((c) => c.path === "variant");
-  return { request, preview, change, template, settings: template ?? (await defaults()) ?? "" };
+  return { request, preview, change, template };
 }
 
 function obstacle({ rollout }: StatusReply, candidates: string[]) {
@@ -66,7 +64,7 @@ export function StartRollout({ service, status }: { service: string; status: Sta
   async function run(reason?: string) {
     const { rollout_id: id } = await apply({ ...plan?.request, reason }, async () => {
       const latest = await loadPlan(service, canary, stable);
-      if (JSON.stringify(latest.change) === JSON.stringify(plan?.change) && latest.settings === plan?.settings)
+      if (JSON.stringify(latest.change) === JSON.stringify(plan?.change) && latest.template === plan?.template)
         return latest.preview;
       throw new Error("The service changed while this dialog was open. Cancel and review it again.");
     });
@@ -96,14 +94,16 @@ export function StartRollout({ service, status }: { service: string; status: Sta
             </Notice>
           )}
           <Loaded query={query}>
-            {({ preview, template, settings }) => (
+            {({ preview, template }) => (
               <>
                 <Impact preview={preview} />
                 {!immediate && (
                   <div>
-                    <h3>{template ? "Steps and checks from the template" : "Default steps and checks"}</h3>
-                    {!template && <p class="note">This service has no rollout template. Add one with dona apply.</p>}
-                    <Definition text={settings} />
+                    <h3>Stored rollout settings</h3>
+                    {template && <Definition text={template} />}
+                    <p class="note">
+                      {template ? "Other settings have their defaults." : "This service has none, so the defaults apply."}
+                    </p>
                   </div>
                 )}
               </>
