@@ -130,6 +130,8 @@ type analyzer struct{}
 func (analyzer) Validate(_ context.Context, provider string, config *structpb.Struct) (bool, error) {
 	switch provider {
 	case "prometheus":
+	case "dona-compare":
+		return true, nil
 	case "away":
 		return false, rollout.ErrProviderAway
 	default:

@@ -15,7 +15,7 @@ func TestAcceptListKeepsTheOtherSettings(t *testing.T) {
 	g.apply("{service: web, rollout: {auto: true, gate: threshold, steps: [{percent: 100, approve: true}]}}")
 	before := g.export()
 	warnings := g.apply(acceptFile("[not-found: GET  /old, 'denied: /admin/**', 'not-found:GET /old']")).Warnings
-	if len(warnings) != 1 || !strings.Contains(warnings[0], "no effect without gate: compare") {
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "no effect without the compare gate") {
 		t.Errorf("the warnings are %q", warnings)
 	}
 	g.expectUnchanged(acceptFile("['denied:/admin/**', 'not-found:GET /old']"))

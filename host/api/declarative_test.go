@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/dodona-project/dodona/host/api"
+	"github.com/dodona-project/dodona/host/limits"
 	"github.com/dodona-project/dodona/host/store"
 	"github.com/dodona-project/dodona/plugins"
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
@@ -361,17 +362,24 @@ func TestApplyGrantsNoExtraPermissions(t *testing.T) {
 		"rollout: {analysis: [{name: q, provider: away, config: {key: 'secret:KEY'}}]}",
 		"variant: v2", // the admin's template queries a server that is not configured
 		"variant: v2\nrollout: {accept: [slow:/a]}",
+		"rollout: {auto: true}",
 		"---\nservice: web2",
 	} {
 		deployer.expectProblems(serviceFile("service: web\nflags: {allowed: {}}\n"+setting), denied)
 	}
 	deployer.expectProblems(serviceFile("service: web", withPrune), denied, denied, denied, denied)
 
+	plain := limits.Override(&donav1.StartRolloutRequest{Service: "web", StableVariant: "v1", CanaryVariant: "v2"})
+	_, err := donav1.NewControlPlaneClient(s.login("/ns/shop/sa/ci").overGRPC).StartRollout(ctx(t), plain)
+	if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), `stored check "p99"`) {
+		t.Errorf("a deployer's rollout with the admin's check: %v", err)
+	}
+
 	deployer.apply(acceptFile("[slow:/a]")) // keeps the admin's checks
 	deployer.apply(acceptFile("[]"))
 	deployer.apply(strings.Replace(deployer.export(), "12.5%", "50%", 1))
 	admin.expectUnchanged(strings.Replace(full, "12.5%", "50%", 1))
-	deployer.apply("service: web\nvariant: v2\nrollout: {}\npolicy: {probe: http}")
+	deployer.apply("service: web\nvariant: v2\nrollout: {analysis: []}\npolicy: {probe: http}")
 	if got := s.status("web"); got.Rollout.GetCanaryVariant() != "v2" || got.Policy.Probe != "http" || got.Policy.ProbeConfig != nil {
 		t.Errorf("after the deployer's changes: %v", got)
 	}

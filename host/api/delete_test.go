@@ -113,6 +113,8 @@ func testDelete(t *testing.T, st *keyLog) {
 	call(codes.FailedPrecondition, "DeleteService", web, "endpoints")
 	_, err = beats.CloseAndRecv()
 	fatal(t, err)
+	call(codes.FailedPrecondition, "DeleteService", web, "dona share clear web")
+	call(codes.OK, "SetSharedService", `{"service":"web","delete":true}`, "")
 	call(codes.FailedPrecondition, "DeleteService", web, "rollout")
 	call(codes.OK, "ControlRollout", `{"service":"web","action":"ACTION_ABORT","reason":"done"}`, "ABORTED")
 

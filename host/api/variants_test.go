@@ -43,7 +43,6 @@ func TestAutomaticRollouts(t *testing.T) {
 			t.Errorf("the first variant: %v", st)
 		}
 		g.expectUnchanged("service: web\nrollout: {auto: true}", withPrune)
-		g.expectUnchanged("service: web\nrollout: {auto: true, gate: compare}", withPrune)
 		g.expectProblems(serviceFile("service: web\npolicy: {hold_new_variants: false}"), "required by automatic rollouts")
 		g.expectProblems(serviceFile("service: new\npolicy: {hold_new_variants: false}\nrollout: {auto: true, gate: threshold}"), "must be true with rollout.auto")
 		_, err := g.client.StartRollout(ctx(t), start(func(r *donav1.StartRolloutRequest) { r.Auto = true }))

@@ -110,13 +110,7 @@ func withImplied(request *donav1.StartRolloutRequest) *donav1.StartRolloutReques
 	}
 	r := &donav1.StartRolloutRequest{}
 	copyWritten(r, request)
-	if Overrides(r, "steps") { // whole percents are the older form of schedule
-		for _, percent := range r.Steps {
-			r.Schedule = append(r.Schedule, &donav1.RolloutStep{BasisPoints: 100 * min(percent, 101)})
-		}
-		Omit(r, "steps")
-		Override(r, "schedule")
-	}
+	convertSteps(r)
 	explore.ImplyRehearsal(r)
 	if r.GetBakeSeconds() > 0 {
 		r.Rehearse = cmp.Or(r.Rehearse, new(true))
@@ -125,6 +119,19 @@ func withImplied(request *donav1.StartRolloutRequest) *donav1.StartRolloutReques
 		Override(r, "rehearse")
 	}
 	return r
+}
+
+// convertSteps replaces steps, which has whole percents, with a schedule.
+func convertSteps(r *donav1.StartRolloutRequest) {
+	if len(r.Steps) == 0 {
+		return
+	}
+	for _, percent := range r.Steps {
+		r.Schedule = append(r.Schedule, &donav1.RolloutStep{BasisPoints: 100 * min(percent, 101)}) // too large, without an overflow
+	}
+	r.Steps = nil
+	Omit(r, "steps")
+	Override(r, "schedule")
 }
 
 // requiredGate returns the gate that the other settings call for, or "".
@@ -202,6 +209,7 @@ func WrittenSettings(template *donav1.StartRolloutRequest) *donav1.StartRolloutR
 		return nil
 	}
 	r := Override(proto.CloneOf(template))
+	convertSteps(r)
 	r.Analysis = slices.DeleteFunc(r.Analysis, func(q *donav1.AnalysisQuery) bool { return proto.Equal(q, gateCheck(r.Gate)) })
 	if len(r.Analysis) > 0 {
 		Override(r, ChecksField)

@@ -119,9 +119,6 @@ func checkSteps(steps []uint32) error {
 }
 
 func checkQuery(at string, q *donav1.AnalysisQuery) error {
-	if q == nil {
-		return refusal.Field(at, "is empty: a name and a query are required")
-	}
 	if q.GetName() == "" || q.GetName() == GateName {
 		return refusal.Field(at+".name", "%s is empty or reserved: use another name of 1 to %d bytes", limits.Quote(q.GetName()), limits.NameLen)
 	}

@@ -85,7 +85,7 @@ func TestStartRefusals(t *testing.T) {
 				withQuery(query)(r)
 			}
 		}, refusal.Invalid, "analysis"},
-		{"a nil query", func(r *donav1.StartRolloutRequest) { r.Analysis = []*donav1.AnalysisQuery{nil} }, refusal.Invalid, "analysis[0]"},
+		{"a nil query", func(r *donav1.StartRolloutRequest) { r.Analysis = []*donav1.AnalysisQuery{nil} }, refusal.Invalid, "analysis[0].name"},
 		{"NaN", q(func(q *donav1.AnalysisQuery) { q.MaxValue = math.NaN() }), refusal.Invalid, "analysis[0].max_value"},
 		{"Inf", q(func(q *donav1.AnalysisQuery) { q.MaxValue = math.Inf(1) }), refusal.Invalid, "analysis[0].max_value"},
 		{"-Inf below", q(func(q *donav1.AnalysisQuery) { q.HasMinValue, q.MinValue = true, math.Inf(-1) }), refusal.Invalid, "analysis[0].min_value"},

@@ -157,7 +157,7 @@ func (r recovery) sharedSettings(t *testing.T) {
 
 func (r recovery) retirement(t *testing.T) {
 	r.write(t, "/etc/dona/web@v4.env", "HEALTH_PATH=/healthz\nRUN_ARGS=--health /healthz\nCOMMAND=python3 app.py new\n")
-	r.sh(t, `dona apply -f - <<<'{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 1h, standby: 1s}}'
+	r.sh(t, `dona apply -f - <<<'{service: web, rollout: {auto: true, steps: [50, 100], step: 1h, standby: 1s}}'
 		cp -r /srv/web/v1 /srv/web/v4; systemctl enable --now web@v4`)
 	r.await(t, "v1 -> v4", "dona", "rollout", "status", "web")
 	r.sh(t, "dona rollout promote web --all")

@@ -80,7 +80,7 @@ func (s plainSite) timeLimit(t *testing.T) {
 }
 
 func (s plainSite) maintenance(t *testing.T) {
-	s.sh(t, "dona apply -f - <<<'{service: web, rollout: {auto: true, gate: compare, rehearse: false, explore: none}}'")
+	s.sh(t, "dona apply -f - <<<'{service: web, rollout: {auto: true, rehearse: false, explore: none}}'")
 	s.build(t, "v2", "")
 	s.exits(t, 0, "touch /srv/gate/closed; dona ship web v2"+urgently, "warning", "status 503")
 	s.exits(t, 0, "dona ship web v2", "closed for maintenance")

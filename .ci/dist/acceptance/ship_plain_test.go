@@ -10,7 +10,7 @@ import (
 )
 
 // endlessRollouts keeps a canary at its first step until the test promotes it.
-const endlessRollouts = "dona apply -f - <<<'{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 1h, standby: 2s}}'"
+const endlessRollouts = "dona apply -f - <<<'{service: web, rollout: {auto: true, steps: [50, 100], step: 1h, standby: 2s}}'"
 
 // A plainSite serves testdata/plain over HTTP, on a machine without a network or an engine.
 type plainSite struct{ *machine }

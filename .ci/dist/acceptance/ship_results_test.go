@@ -156,5 +156,5 @@ func (s plainSite) stoppedProxy(t *testing.T) {
 	s.shows(t, "v5 old-key -")
 
 	s.build(t, "api", `sed -i 's|"/": "<h1>Home</h1>", ||' serve`)
-	s.exits(t, 0, "dona apply -f - <<<'{service: web, rollout: {auto: true, gate: compare, rehearse: false, explore: none}}'; dona ship web api"+urgently, "returned status 404")
+	s.exits(t, 0, "dona apply -f - <<<'{service: web, rollout: {auto: true, rehearse: false, explore: none}}'; dona ship web api"+urgently, "returned status 404")
 }

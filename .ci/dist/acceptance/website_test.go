@@ -278,7 +278,7 @@ func (w *website) reboots(t *testing.T) {
 	w.awaitResponse(t, "v2 second")
 
 	w.first.sh(t, `systemctl disable --now web@v1
-		dona apply -f - <<<'{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 30s, standby: 5s}}'`)
+		dona apply -f - <<<'{service: web, rollout: {auto: true, steps: [50, 100], step: 30s, standby: 5s}}'`)
 	machines := []*machine{w.second, w.first}
 	for _, m := range machines {
 		m.sh(t, "cp -r /srv/web/v2 /srv/web/v3; systemctl enable --now web@v3")

@@ -26,7 +26,7 @@ const idleReleaseLimit = 5 * time.Minute
 
 // idleService has the settings that dona run gives a new service, with shorter waits.
 const idleService = `service: %s
-rollout: {auto: true, gate: compare, standby: 1s, steps: [50, 100], step: 10s}
+rollout: {auto: true, standby: 1s, steps: [50, 100], step: 10s}
 `
 
 // An idleServer runs the commands of the units that dona setup generates. Its certificate

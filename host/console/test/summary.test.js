@@ -79,7 +79,7 @@ async function browse(user) {
 async function promoteWithFault(variant, stable) {
   await until(async () => (await status("web")).stats.some((v) => v.variant === stable && v.requests > 30));
   failsOn[variant] = [users[0]];
-  await dona(`rollout start web --canary ${variant} --stable ${stable} --gate compare --step 1h --standby 1h`);
+  await dona(`rollout start web --canary ${variant} --stable ${stable} --step 1h --standby 1h`);
   await startVariant("web", variant, serveAs(variant));
   await until(() => dona("rollout promote web --all"));
   await until(async () => {

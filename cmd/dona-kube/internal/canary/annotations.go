@@ -210,7 +210,7 @@ func (w workload) approvalCommand(r *donav1.RolloutStatus) string {
 
 // withKubernetesSettings adapts the host's advice about settings.
 func withKubernetesSettings(text string) string {
-	return withRehearsalAdvice(strings.Replace(text, "set no_traffic with gate: compare", "add no_traffic: true to the annotation "+settingsKey, 1))
+	return withRehearsalAdvice(strings.Replace(text, "set no_traffic", "add no_traffic: true to the annotation "+settingsKey, 1))
 }
 
 // withKubectlAdvice replaces the host's advice with what kubectl can do.

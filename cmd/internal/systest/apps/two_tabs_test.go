@@ -27,7 +27,7 @@ func sendFromOlderTab(t *testing.T) {
 	// A clean build has a key of its own, and so other action IDs.
 	s.app.build = `"$TESTDATA/build-once" .next NEXT_SERVER_ACTIONS_ENCRYPTION_KEY=b25seS1mb3ItdGVzdHMtMg== NEXT_PUBLIC_VERSION=v2 NEXT_PUBLIC_API=$SITE next build`
 	next := s.build("v2", app.new, change{})
-	s.MustDona("rollout start --stable v1 --canary v2 --gate compare --steps 0:1s:approve,100:1h", s.name)
+	s.MustDona("rollout start --stable v1 --canary v2 --steps 0:1s:approve,100:1h", s.name)
 	s.run(next)
 	systest.Until(t, "the step at 0%", func() bool {
 		return bytes.Contains(s.MustDona("rollout status", s.name), []byte("PAUSED"))

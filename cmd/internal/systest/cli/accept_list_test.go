@@ -29,7 +29,7 @@ func TestGuideDeclaresIntendedChanges(t *testing.T) {
 	}
 	run("v1")
 	s.sh("dona rollout watch web --variant v1")
-	s.Write("settings.yaml", `{service: web, rollout: {auto: true, gate: compare, no_traffic: true, step: 1s, steps: [{percent: 100, approve: true}],
+	s.Write("settings.yaml", `{service: web, rollout: {auto: true, no_traffic: true, step: 1s, steps: [{percent: 100, approve: true}],
   rehearse: true, rehearse_paths: [/offers, /blog/first, /account, /cart]}}`)
 	s.sh("dona apply -f settings.yaml")
 

@@ -45,7 +45,7 @@ func (b *checkBench) serve(variant string, status int) {
 	b.register(variant, app.Listener.Addr().String())
 }
 
-const checkedService = "service: web\nrollout: {auto: true, gate: compare, steps: [50, 100], step: 1s, analysis: [%s]}\n"
+const checkedService = "service: web\nrollout: {auto: true, steps: [50, 100], step: 1s, analysis: [%s]}\n"
 
 func (b *checkBench) releaseFive() {
 	b.enroll("web")
@@ -109,7 +109,7 @@ func (b *checkBench) dryRuns() {
 
 	wrongPath := httptest.NewServer(http.NotFoundHandler())
 	defer wrongPath.Close()
-	start := "dona rollout start web --canary v7 --stable v6 --gate compare --query 'e=x{v=\"{{canary}}\"}[{{elapsed}}]' --max e=1 --prometheus " + wrongPath.URL
+	start := "dona rollout start web --canary v7 --stable v6 --query 'e=x{v=\"{{canary}}\"}[{{elapsed}}]' --max e=1 --prometheus " + wrongPath.URL
 	b.mustPrint(1, `x{v="v7"}[`, start+" --dry-run")
 	deployer := fmt.Sprintf("DONA_HOST=%s DONA_CA_FILE=$DONA_IDENTITY/bundle.pem DONA_API_TOKEN=%s ", b.cluster.Hosts[0].HTTP,
 		strings.TrimSpace(b.sh("dona token create ci --role deployer --service web 2>/dev/null")))

@@ -186,8 +186,9 @@ func TestOrdinaryCommandsKeepStoredSafeguards(t *testing.T) {
 	s := newSandbox(t)
 	s.startHost("--dev")
 	r := plainRelease{s, s.dialDevelopmentHost(), "web", map[string]string{"v1": s.Address(), "v2": s.Address()}}
-	r.registerBoth()
+	r.register("v1")
 	r.apply("rollout: {steps: [{percent: 0, approve: true}, 100], max_latency: 100ms, rehearse_exclude: [/jobs]}")
+	r.register("v2")
 	s.mustPrint(0, "kept without --prune: rollout.steps", "echo '{service: web, rollout: {step: 1s}}' | dona apply -f -")
 	const stored = "rollout:\n  steps:\n    - percent: 0%\n      approve: true\n    - 100%\n  step: 1s\n  rehearse_exclude: [/jobs]\n  max_latency: 100ms"
 	if got := strings.TrimSpace(s.sh("dona export web")); !strings.HasSuffix(got, stored) {

@@ -34,7 +34,7 @@ func TestLoginSecretBelongsToOneService(t *testing.T) {
 	b.sh("%s", apply("web", "explore: links, "+login))
 	b.mustPrint(0, "rehearse_exclude: [/jobs]", "dona export web | tee exported.yaml && dona diff -f exported.yaml")
 
-	b.sh("%s", apply("web", "auto: true, gate: compare, "+login+borrowed))
+	b.sh("%s", apply("web", "auto: true, "+login+borrowed))
 	b.serve("v2", http.StatusOK)
 	systest.Eventually(t, func() error {
 		return b.command("dona rollout status web 2>&1 | grep 'the pages behind the login were not rehearsed'").Run()

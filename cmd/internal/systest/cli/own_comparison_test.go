@@ -56,7 +56,7 @@ func TestScriptDecidesOnAnAdvisoryComparison(t *testing.T) {
 	s.sh("dona plugin install --exec failures failures.py")
 	s.serveThreeVersions()
 
-	const start = "dona rollout start web --stable v1 --canary v2 --steps 50,100 --step 3s --gate compare --advisory compare --watch"
+	const start = "dona rollout start web --stable v1 --canary v2 --steps 50,100 --step 3s --advisory compare --watch"
 	s.expectFailure(start, "advisory")
 	s.expectFailure(start+" --provider failures=exec", "ended ROLLED_BACK: failures: exit code 2")
 
@@ -82,7 +82,7 @@ func TestPluginOverridesTheBuiltInComparison(t *testing.T) {
 	s.enroll("web")
 	s.serveThreeVersions()
 
-	const start = "dona rollout start web --stable v1 --steps 50,100 --step 3s --gate compare --watch --canary "
+	const start = "dona rollout start web --stable v1 --steps 50,100 --step 3s --watch --canary "
 	s.expectFailure(start+"v2", "the override saw failures")
 	s.sh(start + "v3")
 	s.expectVerifiedPromotion()

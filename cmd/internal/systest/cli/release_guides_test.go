@@ -34,7 +34,7 @@ func newGuideSite(t *testing.T) *guideSite {
 	s.sh("mkdir v1 v2; echo cart >v1/cart")
 	g.run("v1")
 	s.sh("dona rollout watch web --variant v1")
-	s.sh("echo '{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 1s}}' | dona apply -f -")
+	s.sh("echo '{service: web, rollout: {auto: true, steps: [50, 100], step: 1s}}' | dona apply -f -")
 	front := s.Address()
 	s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
 	s.start("visitors", `sh -c 'while sleep 0.1; do curl -s "http://%s/cart?[1-10]"; done' >/dev/null`, front)
@@ -104,7 +104,7 @@ func TestGuidesAddACheck(t *testing.T) {
 func TestGuidesTryAnAbortedVersionAgain(t *testing.T) {
 	g := newGuideSite(t)
 	g.sh("cp v1/cart v2; dona export web >quick.yaml")
-	g.sh("echo '{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 1h}}' | dona apply -f -")
+	g.sh("echo '{service: web, rollout: {auto: true, steps: [50, 100], step: 1h}}' | dona apply -f -")
 	g.run("v2")
 	g.awaitOutput("dona rollout status web", "v1 -> v2")
 	g.mustPrint(1, "not quarantined", "dona rollout lift web v2")

@@ -83,7 +83,7 @@ func TestRunReportsACommandThatCannotStart(t *testing.T) {
 func TestRunKeepsItsPortAndMarksOnlyARetirement(t *testing.T) {
 	s := newSandbox(t, "python3")
 	s.startHost("--dev")
-	s.settle("echo '{service: web, rollout: {auto: true, gate: compare, standby: 1s}}' | dona apply -f -")
+	s.settle("echo '{service: web, rollout: {auto: true, standby: 1s}}' | dona apply -f -")
 	run := func(name, variant string) *process {
 		p := s.start(name, "dona run web --variant %s --done-file %s.done -- sh -c 'echo $PORT >%[2]s.port; exec python3 -m http.server -b 127.0.0.1 $PORT'", variant, name)
 		p.WaitForOutput("endpoint registered")

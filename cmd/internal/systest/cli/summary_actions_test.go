@@ -247,7 +247,7 @@ func TestAllowingARolledBackVersionRemovesNoFix(t *testing.T) {
 		"Allow": func(t *testing.T) (*summarySite, offers) {
 			s := newSiteAfterASharedBreach(t)
 			old := s.awaitHeadline("v2 was rolled back").union(s.notified("both versions fail the check"))
-			s.sh("rm outage; echo '{service: web, rollout: {auto: true, gate: compare, %s}}' | dona apply -f -", withApproval)
+			s.sh("rm outage; echo '{service: web, rollout: {auto: true, %s}}' | dona apply -f -", withApproval)
 			return s, old
 		},
 	} {

@@ -35,7 +35,7 @@ func newSummarySite(t *testing.T, settings string, checks ...string) *summarySit
 		s.Write(check+".sh", fmt.Sprintf("#!/bin/sh\n[ ! -e '%s' ]\n", s.Path(check)))
 		s.sh("dona plugin install --plugin-dir cluster/plugins --exec %s %[1]s.sh", check)
 	}
-	s.sh("echo '{service: web, rollout: {auto: true, gate: compare, %s}}' | dona apply -f -", settings)
+	s.sh("echo '{service: web, rollout: {auto: true, %s}}' | dona apply -f -", settings)
 	s.v1 = s.release("v1", nil)
 	s.sh("dona rollout watch web --variant v1")
 	s.front = s.Address()

@@ -39,7 +39,7 @@ func TestNewUncaughtErrorWarns(t *testing.T) {
 	s.Write("v1/index.php", fmt.Sprintf(phpShop, "", "render"))
 	s.Write("v2/index.php", fmt.Sprintf(phpShop, "\n\n", "draw"))
 	s.Write("errors.py", s.codeBlock(page, "python"))
-	const settings = "{service: web, rollout: {auto: true, gate: compare, steps: [{percent: 50, approve: true}, 100], step: 2s, evidence_wait: 1s%s}}"
+	const settings = "{service: web, rollout: {auto: true, steps: [{percent: 50, approve: true}, 100], step: 2s, evidence_wait: 1s%s}}"
 	s.sh("dona plugin install --exec errors errors.py; echo '%s' | dona apply -f -", fmt.Sprintf(settings, ""))
 	run := func(variant, directory string) *process {
 		const php = "php -d display_errors=0 -d log_errors=1 -d zend.exception_ignore_args=0 -S 127.0.0.1:{port}"
@@ -96,7 +96,7 @@ func TestOwnCheckRunsAgainstBothVersions(t *testing.T) {
 			fmt.Fprintf(w, `{"items":[{"price":%s}]}`, price)
 		}))
 	}
-	const start = "dona rollout start web --gate compare --no-traffic --steps 100 --step 1s --supersede --provider api=exec --when api=before-traffic "
+	const start = "dona rollout start web --no-traffic --steps 100 --step 1s --supersede --provider api=exec --when api=before-traffic "
 	s.expectFailure(start+"--stable v1 --canary v2 --watch", "the check fails only on the new version")
 	s.sh("dona rollout lift web v2; dona rollout weights web v2=100; %s", start+"--stable v2 --canary v3")
 	s.untilPrinted("the check fails on both versions", "dona rollout status web || true")

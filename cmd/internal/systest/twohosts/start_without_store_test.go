@@ -31,7 +31,7 @@ func TestRunOutlastsHostsThatWaitForTheirStore(t *testing.T) {
 	run := func(variant string) *systest.Process {
 		return s.Start(variant, env, s.Program("dona"), "run", "web", "--variant", variant, "--", python, "-m", "http.server", "-b", "127.0.0.1", "{port}")
 	}
-	dona("apply -f " + s.Write("web.yaml", "{service: web, rollout: {auto: true, gate: compare, standby: 1s}}"))
+	dona("apply -f " + s.Write("web.yaml", "{service: web, rollout: {auto: true, standby: 1s}}"))
 	first := run("v1")
 	first.WaitForOutput("web v1 SERVING")
 

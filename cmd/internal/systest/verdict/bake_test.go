@@ -18,7 +18,7 @@ import (
 
 const shortBake = `
 service: broken-forms
-rollout: {auto: true, gate: compare, steps: [50, 100], step: 1s, bake: 24h, rehearse: true, rehearse_paths: [/]}
+rollout: {auto: true, steps: [50, 100], step: 1s, bake: 24h, rehearse: true, rehearse_paths: [/]}
 `
 
 var acceptCommand = regexp.MustCompile(`to accept it, run: (dona rollout accept [^'\n]*'[^'\n]*')`)

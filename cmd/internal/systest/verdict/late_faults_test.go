@@ -17,7 +17,7 @@ import (
 // A version is promoted at night. The next user meets failures, and then crashes.
 func TestFailuresAndCrashesAfterThePromotionAreReported(t *testing.T) {
 	s := startPlainSite(t)
-	s.MustDona("apply -f", s.Write("short.yaml", "{service: notes, rollout: {auto: true, gate: compare, steps: [100], step: 1s}}"))
+	s.MustDona("apply -f", s.Write("short.yaml", "{service: notes, rollout: {auto: true, steps: [100], step: 1s}}"))
 	v2 := s.promoteV2()
 	ann, bob := s.newUser(0), s.newUser(1)
 	for range 2 { // these restarts are deliberate

@@ -112,7 +112,7 @@ func validateWith(t *testing.T, key apply.Key, value string) string {
 	case key.Name == "latency_percentile":
 		setting += ", max_latency: 1s"
 	}
-	file := &donav1.ServiceFile{Name: "f", Content: "service: web\nrollout: {auto: true, gate: compare, " + setting + "}"}
+	file := &donav1.ServiceFile{Name: "f", Content: "service: web\nrollout: {auto: true, " + setting + "}"}
 	reply, err := apply.Validate(&donav1.ApplyRequest{Files: []*donav1.ServiceFile{file}})
 	if err != nil {
 		t.Fatal(err)

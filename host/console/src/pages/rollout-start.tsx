@@ -102,7 +102,9 @@ export function StartRollout({ service, status }: { service: string; status: Sta
                     <h3>Stored rollout settings</h3>
                     {template && <Definition text={template} />}
                     <p class="note">
-                      {template ? "Other settings have their defaults." : "This service has none, so the defaults apply."}
+                      {template
+                        ? "Other settings have their defaults."
+                        : "This service has none, so the defaults apply."}
                     </p>
                   </div>
                 )}

@@ -68,6 +68,7 @@ func TestOmittedRolloutKeysAreKept(t *testing.T) {
 		{stored: safeguards, keys: "accept: ['slow:/a']", want: safeguards + ", accept: ['slow:/a']"},
 		{stored: safeguards, keys: "step: 1m", want: "step: 1m", prune: true},
 		{stored: safeguards, keys: "auto: false, steps: [100], rehearse_exclude: [], analysis: []", want: "steps: [100], max_latency: 100ms"},
+		{stored: "auto: true, accept: ['slow:/a'], analysis: [{name: a, provider: exec}]", keys: "accept: , analysis: ", want: "auto: true"},
 		{stored: "gate: threshold", keys: "auto: true", want: "gate: threshold, auto: true"},
 		{stored: "gate: sequential", keys: "gate: compare", want: "gate: compare"},
 		{stored: "gate: threshold, max_error: 5", keys: "gate: compare", want: "gate: compare, max_error: 5"},

@@ -69,8 +69,10 @@ func settingsCodec(r *donav1.StartRolloutRequest) codec {
 				limits.Override(r, s.Field)
 			}
 		}
-		if has(v, limits.ChecksField) {
-			limits.Override(r, limits.ChecksField)
+		for _, list := range []string{acceptKey, limits.ChecksField} {
+			if key, _ := child(v.Node(), list); key != nil { // deleting the last item leaves a key without a value
+				limits.Override(r, list)
+			}
 		}
 	})
 }

@@ -106,7 +106,7 @@ func checkNewOptions(cmd *cobra.Command, o scaffold.Options) error {
 func nextSteps(o scaffold.Options, files []string) []string {
 	use := "dona policy set SERVICE --" + o.Kind + " " + o.Name
 	if o.Kind == "analysis" {
-		use = "dona rollout start SERVICE --canary v2 --stable v1 --gate compare --provider errors=" + o.Name + " --max errors=0.05"
+		use = "dona rollout start SERVICE --canary v2 --stable v1 --provider errors=" + o.Name + " --max errors=0.05"
 	}
 	return []string{
 		"wrote " + o.Name + "/: " + strings.Join(files, ", "),

@@ -113,7 +113,7 @@ func (s *stage) launchHost(ctx context.Context, args []string, environ ...string
 // serviceFile has the settings that dona run gives a new service, with other steps. Its
 // evidence_wait keeps those short steps from passing without visitors on a slow machine.
 const serviceFile = `service: %s
-rollout: {auto: true, gate: compare, steps: [%s], step: %s, evidence_wait: 30s, analysis: [%s]}
+rollout: {auto: true, steps: [%s], step: %s, evidence_wait: 30s, analysis: [%s]}
 `
 
 // applySteps sets the steps and the additional checks of later rollouts with dona apply.
