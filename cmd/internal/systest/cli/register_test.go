@@ -141,7 +141,7 @@ func TestCrashLoopIsRolledBack(t *testing.T) {
 	s.startHost("--dev")
 	s.wrappedServer("v1", "", "")
 	p := s.wrappedServer("v2", "", "")
-	rollout := s.start("rollout", "dona rollout start web --canary v2 --stable v1 --step 5m --max-crashes 1 --watch")
+	rollout := s.start("rollout", "dona rollout start web --canary v2 --stable v1 --gate threshold --step 5m --max-crashes 1 --watch")
 	systest.Until(s, "the canary to have weight", func() bool { return s.status().GetRollout().GetStepPercent() > 0 })
 	p.signal(syscall.SIGTERM)
 	p.expectExit(0)
