@@ -193,7 +193,8 @@ func TestApplyStartsTheTemplate(t *testing.T) {
 		progress_deadline_seconds: 10800 abort_on_deadline: true reshuffle: true
 		analysis {name: "p99" provider: "prometheus" prometheus_url: "http://127.0.0.1:1" query: 'up{variant="v2"}'
 			config {fields {key: "all" value {bool_value: true}}} has_min_value: true max_value: 0.5
-			timeout_ms: 2000 interval_seconds: 5 initial_delay_seconds: 60 failure_limit: 2 skip_steps: 1}}`), &want))
+			timeout_ms: 2000 interval_seconds: 5 initial_delay_seconds: 60 failure_limit: 2 skip_steps: 1}
+		gate: "compare" analysis {name: "built-in comparison" provider: "dona-compare" no_max_value: true}}`), &want))
 	if !proto.Equal(got.Spec, want.Spec) {
 		t.Errorf("started %v", got.Spec)
 	}

@@ -266,6 +266,7 @@ func TestApplyRollouts(t *testing.T) {
 			}
 			g.expectUnchanged(g.export(), withPrune)
 		}
+		g.apply("service: web\npolicy: {hold_new_variants: false}")
 		g.variant("web", "v1")
 		g.variant("web", "v2")
 		g.expectUnchanged(g.export())

@@ -101,10 +101,10 @@ func TestInvalidReleaseOrFailure(t *testing.T) {
 
 func TestApplyReturnsToTheStandby(t *testing.T) {
 	g := newGitops(t)
-	g.apply("service: web")
+	g.apply("service: web\nrollout: {}")
 	g.registerAutomatic("web")
 	if text := g.export(); strings.Contains(text, "auto") {
-		t.Fatalf("a registration changed an existing service:\n%s", text)
+		t.Fatalf("a registration changed a service's rollout settings:\n%s", text)
 	}
 	g.apply("service: web\nvariant: v2")
 	g.variant("web", "v2")

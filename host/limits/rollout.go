@@ -83,11 +83,11 @@ func RolloutSettings(r *donav1.StartRolloutRequest) []RolloutSetting {
 		Description: "Paths that Dodona never requests or repeats, including those below them. List any whose GET changes data. They are not patterns: write `/tasks`, and not `/tasks/*` or `/tasks/:id`.",
 	}, {
 		Field: "explore", Key: "explore", Flag: "explore", Value: &r.Explore, Choices: explore.Modes(),
-		Usage:       "links also rehearses the pages that stable links to, and browser also opens them in Chromium; both imply --rehearse",
-		Description: "`links` also rehearses the pages that stable links to, and `browser` also opens them in Chromium. Default: the value that `dona run` last gave, or `none`.",
+		Usage:       "sitemap also rehearses the pages of the sitemap, links those that stable links to, and browser also opens them in Chromium; all imply --rehearse",
+		Description: "`sitemap` also rehearses the pages of the sitemap, `links` those that stable links to, and `browser` also opens them in Chromium. Following a link can change data. Default: the value that `dona run` last gave, or `none`.",
 	}, {
 		Field: "explore_pages", Key: "explore_pages", Value: &r.ExplorePages, Max: explore.MaxPages, Default: strconv.Itoa(explore.DefaultPages),
-		Description: "How many pages `explore` may add to the rehearsal. If you set it, the rehearsal also reads sitemaps, and follows links at any depth. Default: the value that `dona run` last gave, or %s pages within two clicks.",
+		Description: "How many pages `explore` may add to the rehearsal. If you set it, `links` and `browser` also read sitemaps, and follow links at any depth. Default: the value that `dona run` last gave, or %s pages within two clicks.",
 	}, {
 		Field: "explore_login", Key: "explore_login", Value: &r.ExploreLogin, Safeguard: true,
 		Description: "A test account, with which the rehearsal also opens `rehearse_paths`. Its password is the host's secret `plugins.analysis.dona-rehearsal.secrets.SERVICE`.",

@@ -261,7 +261,7 @@ func TestVariantLifecycle(t *testing.T) {
 		"a newer one":         first + "up v2; wait 3; up v3; wait 4; v2 is RETIRED SUPERSEDED stop: v3; v3 is ROLLING_OUT; v1 is SERVING PROMOTED; up v2; wait 3; v3 is ROLLING_OUT",
 		"one that shuts down": first + "up v2; wait 3; up v3; down v3; wait 3; v2 is ROLLING_OUT; v3 is HELD; up v3; wait 3; v3 is ROLLING_OUT",
 		"turned on later": `up v1 v2; starting v0; weights v2; auto on; down v1; down v0; up v1 v0; wait 90;
-			v1 is HELD: no rollout is planned; v0 is HELD; audited rollout.start 0; up v3; wait 3; v3 is ROLLING_OUT`,
+			v1 is HELD PROMOTED: no rollout is planned; v0 is HELD; audited rollout.start 0; up v3; wait 3; v3 is ROLLING_OUT`,
 		"turned off":            first + "up v2; auto off; wait 3; v2 is HELD: no rollout is planned; auto on; wait 3; v2 is HELD",
 		"an operator's rollout": first + "start v2 v1; up v2 v3; wait 3; v3 is HELD: an operator started; PROMOTE_ALL; wait 90; v3 is ROLLING_OUT; v1 is HELD PROMOTED",
 		"a pause":               first + "up v2; wait 3; PAUSE; up v3; wait 3; v3 is HELD: paused; RESUME; wait 3; v3 is ROLLING_OUT",

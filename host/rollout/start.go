@@ -333,7 +333,7 @@ func (c *Controller) holdsAll(tx store.ReadTx, service, canary, stable string) e
 	if err != nil {
 		return err
 	}
-	if len(w.GetWeights()) == 0 {
+	if len(w.GetWeights()) == 0 || w.GetImplicit() { // those only record which variant registered first
 		return nil
 	}
 	at := slices.IndexFunc(w.GetWeights(), func(v *donav1.VariantWeight) bool { return v.GetVariant() == stable })

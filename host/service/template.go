@@ -156,7 +156,7 @@ func (p *Plane) makeAutomatic(tx store.Tx, service, actor, reason string, eviden
 	}})
 }
 
-// initialTemplate returns rollout: {auto: true, gate: compare}.
+// initialTemplate returns rollout: {auto: true}.
 func initialTemplate() *donav1.StartRolloutRequest {
 	template := limits.DefaultTemplate()
 	template.Auto = true

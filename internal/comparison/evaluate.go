@@ -73,7 +73,7 @@ func Evaluate(_ context.Context, req *pluginv1.EvaluateRequest) (*pluginv1.Evalu
 	c := req.GetComparison()
 	reply := &pluginv1.EvaluateReply{Verdict: donav1.Verdict_VERDICT_MISSING}
 	if c == nil {
-		reply.Detail = "no comparison: select this plugin with gate: compare or --gate compare"
+		reply.Detail = "no comparison: this plugin runs only as the compare gate"
 		return reply, nil
 	}
 	a, f := assess(c, req.GetStepPercent(), req.GetStableVariant())

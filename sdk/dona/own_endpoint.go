@@ -26,7 +26,8 @@ type OwnEndpoint struct {
 	// use it to tell builds of one variant apart.
 	Release string
 
-	// AutoRollout turns on automatic rollouts if this registration creates the service.
+	// AutoRollout turns on automatic rollouts, unless the service has rollout settings, several
+	// serving variants or a routing flag.
 	AutoRollout bool
 
 	// Rehearse turns on the rehearse setting of the service's rollout template, unless the template

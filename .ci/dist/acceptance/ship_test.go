@@ -34,7 +34,7 @@ const (
 	secondSecret = "second-mail-secret"
 
 	urgently      = " --skip-checks test"
-	quickRollouts = "{service: web, rollout: {auto: true, gate: compare, steps: [50, 100], step: 2s, min_requests: 5, standby: 2s}}"
+	quickRollouts = "{service: web, rollout: {auto: true, steps: [50, 100], step: 2s, min_requests: 5, standby: 2s}}"
 )
 
 // A shop is a site with a database in Compose. Its server also builds it, and logs in to itself.

@@ -198,7 +198,7 @@ func (s *idleServer) release(i int, variant string) error {
 		return err
 	}
 	run, err := s.daemon(name, s.clientEnv(site), "dona", "run", site, "--variant", variant, "--done-file", s.dir+"/"+name+".done",
-		"--explore", "links", "--health", "/", "--health-host", site+".test", "--rehearse", "--rehearse-url", "https://"+site+".test",
+		"--explore", "sitemap", "--health", "/", "--health-host", site+".test", "--rehearse", "--rehearse-url", "https://"+site+".test",
 		"--", "python3", "-m", "http.server", "--bind", "127.0.0.1", "--directory", filepath.Join(s.dir, name), "{port}")
 	if err != nil {
 		return err

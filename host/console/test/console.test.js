@@ -123,7 +123,7 @@ step("approves a step", async () => {
   start("proxy", `dona --identity id-web proxy --listen ${TEST_PROXY} --service web`);
   stopTraffic = startTraffic(TEST_PROXY);
   await dona(
-    "rollout start web --canary v2 --stable v1 --steps 40:2s:approve,60:1h,100 --max-error 20 --min-requests 10 --max-crashes 5",
+    "rollout start web --canary v2 --stable v1 --gate threshold --steps 40:2s:approve,60:1h,100 --max-error 20 --min-requests 10 --max-crashes 5",
   );
   await sees("Awaiting approval", card("Live rollouts"));
   await inspect();
@@ -694,8 +694,8 @@ step("starts a rollout from the template", async () => {
   await open("services/web");
   await page.getByText("Quarantined").first().waitFor({ state: "detached" });
   await button("Start rollout").click();
-  await sees("This service has no rollout template");
-  await sees("step: 30s", dialog());
+  await sees("This service has none");
+  await sees("the steps 5%, 25%, 50%, 100%", dialog());
   await applyFile("{service: web, rollout: {steps: [7, {percent: 30, approve: true}, 100], step: 1h}}");
   await button("Start").click();
   await sees("The service changed");

@@ -20,7 +20,7 @@ func TestDeclarativeGuide(t *testing.T) {
 	s.startMTLSHost("web")
 	s.register("v1", backend)
 
-	s.mustPrint(5, "+ gate: compare", "dona diff -f config")
+	s.mustPrint(5, "+ max_latency: 300ms", "dona diff -f config")
 	s.mustPrint(0, "web: applied", "dona apply -f config --wait --reason commit-1a2b3c")
 	s.mustPrint(0, "web: unchanged", "dona diff -f config --prune")
 	s.mustPrint(0, "commit-1a2b3c", "dona attest fetch web --evidence --out report; cat report/*.json")

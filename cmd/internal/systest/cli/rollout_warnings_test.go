@@ -10,24 +10,6 @@ import (
 	"github.com/dodona-project/dodona/internal/systest"
 )
 
-func TestCommandsWarnAboutCustomSteps(t *testing.T) {
-	s := newSandbox(t)
-	s.startMTLSHost("web")
-	s.Write("web.yaml", "{service: web, rollout: {gate: compare, step: 1m}}")
-	const warning = "instead of waiting for 700; to wait for them, add "
-	s.mustPrint(0, warning+"evidence_wait: 10m", "dona validate -f web.yaml")
-	s.mustPrint(5, warning+"evidence_wait: 10m", "dona diff -f web.yaml")
-	s.mustPrint(0, warning+"evidence_wait: 10m", "dona apply -f web.yaml")
-	s.mustPrint(0, warning, "echo '{service: web, rollout: {step: 2m}}' | dona apply -f -") // the stored gate stays
-
-	s.register("v1", systest.Serve(s, func(http.ResponseWriter, *http.Request) {}))
-	const start = "dona rollout start web --stable v1 --canary v2 --gate compare --step 1m --supersede"
-	s.mustPrint(0, warning+"--evidence-wait 10m", start)
-	if out := s.sh(start + " --evidence-wait 10m"); strings.Contains(out, warning) {
-		t.Errorf("the warning remains after following it:\n%s", out)
-	}
-}
-
 func TestCommandsPrintARolloutsWarningOnce(t *testing.T) {
 	s := newSandbox(t, "curl", "jq")
 	s.startMTLSHost("web")
@@ -41,7 +23,7 @@ func TestCommandsPrintARolloutsWarningOnce(t *testing.T) {
 	}))
 	front := s.Address()
 	s.start("proxy", "dona proxy --identity id-web --service web --sticky=false --listen %s", front)
-	s.Write("web.yaml", "{service: web, variant: v2, rollout: {gate: compare, steps: [50, 100], step: 1h, evidence_wait: 1m}}")
+	s.Write("web.yaml", "{service: web, variant: v2, rollout: {steps: [50, 100], step: 1h, evidence_wait: 1m}}")
 	apply := s.start("apply", "dona apply -f web.yaml --wait")
 
 	const warning = "sets no sticky cookie"

@@ -78,7 +78,7 @@ func TestChangedShapeIsRolledBackWithoutItsData(t *testing.T) {
 	s.register("v2", s.serveOrders(newOrders, true))
 	front := s.Address()
 	proxy := s.start("proxy", "dona proxy --identity id-web --service web --listen %s", front)
-	s.Write("web.yaml", "{service: web, variant: v2, rollout: {gate: compare, inspect: true, steps: [50, 100], step: 1h}}")
+	s.Write("web.yaml", "{service: web, variant: v2, rollout: {inspect: true, steps: [50, 100], step: 1h}}")
 	s.sh("dona apply -f web.yaml")
 
 	systest.Until(s, "the rollback", func() bool {

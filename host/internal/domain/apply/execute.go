@@ -118,11 +118,19 @@ func (t *transaction) write(ctx context.Context) error {
 		return err
 	}
 	if hold != nil && (t.start == nil || len(t.rejected) == 0) {
-		if err := t.note(t.call(ctx, hold.request), hold.keys...); err != nil {
+		if err := t.note(t.setHold(ctx, hold.request), hold.keys...); err != nil {
 			return err
 		}
 	}
 	return t.Audit.Append(t.tx, name, t.entry())
+}
+
+// setHold removes the setting if the request has no value, because false differs from unset.
+func (t *transaction) setHold(ctx context.Context, request proto.Message) error {
+	if request.(*donav1.SetServicePolicyRequest).HoldNewVariants == nil {
+		return t.plane.ClearHoldSetting(t.tx, t.doc.service)
+	}
+	return t.call(ctx, request)
 }
 
 // note collects a rejection, so that the remaining steps are checked too.

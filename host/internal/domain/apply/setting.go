@@ -104,7 +104,7 @@ func (s *spec) policySettings() settings {
 		add("probe", pluginCodec(p), &request{Probe: p.name, ProbeConfig: p.config}, &request{Probe: noProbe})
 	}
 	if s.hold != nil {
-		add("hold_new_variants", boolean(s.hold), &request{HoldNewVariants: s.hold}, &request{HoldNewVariants: new(false)})
+		add("hold_new_variants", boolean(s.hold), &request{HoldNewVariants: s.hold}, &request{}) // see transaction.setHold
 	}
 	if s.lastResort != nil {
 		add("last_resort", boolean(s.lastResort), &request{LastResort: s.lastResort}, &request{LastResort: new(true)})

@@ -168,7 +168,7 @@ func choice(p *string, words []string) codec {
 
 func loginCodec(l *donav1.ExploreLogin) codec {
 	c := object([]field{
-		{"page", text(&l.Page, nil), "Path of the login form, such as `/login`. Implies `explore: browser`."},
+		{"page", text(&l.Page, nil), "Path of the login form, such as `/login`. Requires a browser."},
 		{"user", text(&l.User, nil).within("up to 256 bytes"), "The user name, which is typed into the field before the password."},
 		{"header", text(&l.Header, nil), "Instead of `page` and `user`: the name of a header, such as `Authorization`, in which the secret is sent."},
 	})

@@ -22,6 +22,7 @@ type state struct {
 	service  string
 	exists   bool
 	policy   *donav1.ServicePolicy
+	hold     *bool // nil if unset
 	flags    []*donav1.FlagRule
 	infos    map[string]*donav1.FlagInfo
 	ingress  []*donav1.Ingress
@@ -34,9 +35,10 @@ type state struct {
 
 func (a *Applier) load(tx store.ReadTx, name string) (*state, error) {
 	s := &state{service: name, infos: map[string]*donav1.FlagInfo{}, disabledByFile: map[string]bool{}}
-	var errs [7]error // continuing after a cache miss lets a remote store batch the reads
+	var errs [8]error // continuing after a cache miss lets a remote store batch the reads
 	s.exists, errs[0] = a.Plane.Exists(tx, name)
 	s.policy, errs[1] = a.Plane.Policy(tx, name)
+	s.hold, errs[7] = a.Plane.HoldSetting(tx, name)
 	flags, err := a.Plane.FlagStates(tx, name)
 	for _, f := range flags {
 		s.flags, s.infos[f.Rule.Flag] = append(s.flags, f.Rule), f.Info
@@ -70,9 +72,7 @@ func (s *state) spec() *spec {
 	if p.Probe != "" {
 		out.probe = &plugin{p.Probe, p.ProbeConfig}
 	}
-	if p.HoldNewVariants || s.template != nil {
-		out.hold = &p.HoldNewVariants
-	}
+	out.hold = s.hold
 	if p.LastResortDisabled {
 		out.lastResort = new(false)
 	}

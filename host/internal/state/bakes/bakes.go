@@ -19,7 +19,7 @@ func Obstacle(spec *donav1.StartRolloutRequest) string {
 	case !spec.GetRehearse():
 		return "rehearse"
 	case !comparison.Selected(spec):
-		return "gate: compare"
+		return "the compare gate"
 	case !spec.GetAuto() && spec.StandbySeconds == nil:
 		return "auto or standby"
 	}

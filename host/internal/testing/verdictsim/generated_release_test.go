@@ -57,7 +57,7 @@ func (r releaseResult) String() string {
 // asNewSite applies the rollout settings that dona setup gives a new site.
 func asNewSite(r *donav1.StartRolloutRequest) {
 	r.Auto = true
-	r.Explore = explore.Links
+	r.Explore = explore.Sitemap
 	r.Inspect = new(!*withoutInspect)
 	r.BakeSeconds = new(uint32((24 * time.Hour).Seconds()))
 }

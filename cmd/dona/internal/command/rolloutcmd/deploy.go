@@ -56,7 +56,8 @@ of another release, then shifts traffic:
               release may reuse the variant that serves
   canary      in steps, with the stored settings and the flags of "dona rollout start"
 
-Of those flags, blue-green and recreate accept only --min-capacity and --standby.`,
+Of those flags, blue-green and recreate accept only --min-capacity and --standby. Both succeed
+once their first requests have worked; otherwise the traffic returns to the standby.`,
 		Args: cliapp.Args("SERVICE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request, err := f.request(a, args[0], cmd.Flags())

@@ -59,7 +59,7 @@ func showRollout(a *cliapp.App, c *cliapp.Conn, service string) error {
 }
 
 func noRollout(service string) error {
-	return cliapp.Failf("NOT_FOUND", "%s has no rollout; start one with: dona rollout start %s --canary VARIANT --stable VARIANT --gate compare", service, service)
+	return cliapp.Failf("NOT_FOUND", "%s has no rollout; start one with: dona rollout start %s --canary VARIANT --stable VARIANT", service, service)
 }
 
 // controlCommand returns a command that sends an action without a variant.
