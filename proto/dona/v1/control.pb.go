@@ -1602,7 +1602,8 @@ type EndpointHeartbeat struct {
 	// The release that the endpoint runs, as SERVICE/NUMBER; empty = unknown. Fixed by the
 	// first message.
 	ReleaseId string `protobuf:"bytes,16,opt,name=release_id,json=releaseId,proto3" json:"release_id,omitempty"`
-	// Turns on automatic rollouts if this registration creates the service.
+	// Turns on automatic rollouts, unless the service has rollout settings, several serving variants,
+	// a routing flag or hold_new_variants set to false, or it exists and release_id is set.
 	AutoRollout bool `protobuf:"varint,17,opt,name=auto_rollout,json=autoRollout,proto3" json:"auto_rollout,omitempty"`
 	// A host has accepted this registration before, so a store without its variant is outdated.
 	Reconnected bool `protobuf:"varint,18,opt,name=reconnected,proto3" json:"reconnected,omitempty"`
@@ -5530,8 +5531,8 @@ type StartRolloutRequest struct {
 	// At most 64 intended differences, as SYMPTOM:[METHOD ]/PATH. A path that ends in /** is a prefix.
 	// Those of the service's template apply too.
 	Accept []string `protobuf:"bytes,35,rep,name=accept,proto3" json:"accept,omitempty"`
-	// With rehearse: "links" also compares the pages that stable links to, and "browser" also opens
-	// them in Chromium. "none" does neither. Empty = the template's value, or else the endpoints'.
+	// With rehearse: "sitemap" also compares the pages of the sitemap, "links" those that stable links to,
+	// and "browser" also opens them in Chromium. "none" adds no page. Empty = the template's value, or else the endpoints'.
 	Explore      string        `protobuf:"bytes,36,opt,name=explore,proto3" json:"explore,omitempty"`
 	ExploreLogin *ExploreLogin `protobuf:"bytes,37,opt,name=explore_login,json=exploreLogin,proto3" json:"explore_login,omitempty"` // with rehearse
 	// The longest time for which the replaced variant stays as a fallback, until visitors have used
@@ -5549,6 +5550,8 @@ type StartRolloutRequest struct {
 	Gate string `protobuf:"bytes,41,opt,name=gate,proto3" json:"gate,omitempty"`
 	// If present, even without paths, the rollout starts from the service's stored settings and the
 	// host's defaults, and takes only these settings from this message. If absent, every field counts.
+	// analysis adds to the stored checks, and replaces those with the same name. max_error_percent includes
+	// max_error_fraction. The trailer dona-stored-settings-bin reports which stored settings apply.
 	Overrides     *fieldmaskpb.FieldMask `protobuf:"bytes,42,opt,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7973,7 +7976,7 @@ type SetServicePolicyRequest struct {
 	Probe             string                 `protobuf:"bytes,5,opt,name=probe,proto3" json:"probe,omitempty"` // probe plugin for this service's endpoints; "none" = stop probing
 	ProbeConfig       *structpb.Struct       `protobuf:"bytes,6,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
 	ClearResidency    bool                   `protobuf:"varint,7,opt,name=clear_residency,json=clearResidency,proto3" json:"clear_residency,omitempty"`
-	HoldNewVariants   *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"`        // a new variant gets no traffic until a rollout, weight or flag selects it
+	HoldNewVariants   *bool                  `protobuf:"varint,8,opt,name=hold_new_variants,json=holdNewVariants,proto3,oneof" json:"hold_new_variants,omitempty"`        // false lets all variants share the traffic while there are no weights
 	AuditPerBatch     *bool                  `protobuf:"varint,9,opt,name=audit_per_batch,json=auditPerBatch,proto3,oneof" json:"audit_per_batch,omitempty"`              // audit each client report separately instead of one summary per interval
 	LastResort        *bool                  `protobuf:"varint,10,opt,name=last_resort,json=lastResort,proto3,oneof" json:"last_resort,omitempty"`                        // false = fail a request that has no eligible or standby endpoint
 	Reporters         []string               `protobuf:"bytes,11,rep,name=reporters,proto3" json:"reporters,omitempty"`                                                   // the caller services whose reports count toward rollouts; replaces the list
@@ -8867,7 +8870,7 @@ type ServicePolicy struct {
 	StrategyConfig     *structpb.Struct       `protobuf:"bytes,3,opt,name=strategy_config,json=strategyConfig,proto3" json:"strategy_config,omitempty"`
 	Probe              string                 `protobuf:"bytes,4,opt,name=probe,proto3" json:"probe,omitempty"`
 	ProbeConfig        *structpb.Struct       `protobuf:"bytes,5,opt,name=probe_config,json=probeConfig,proto3" json:"probe_config,omitempty"`
-	HoldNewVariants    bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"`
+	HoldNewVariants    bool                   `protobuf:"varint,6,opt,name=hold_new_variants,json=holdNewVariants,proto3" json:"hold_new_variants,omitempty"` // true if it was set; new variants are also held while it is unset
 	AuditPerBatch      bool                   `protobuf:"varint,7,opt,name=audit_per_batch,json=auditPerBatch,proto3" json:"audit_per_batch,omitempty"`
 	LastResortDisabled bool                   `protobuf:"varint,8,opt,name=last_resort_disabled,json=lastResortDisabled,proto3" json:"last_resort_disabled,omitempty"`
 	Reporters          []string               `protobuf:"bytes,9,rep,name=reporters,proto3" json:"reporters,omitempty"`                                              // the caller services whose reports count toward rollouts; empty = all

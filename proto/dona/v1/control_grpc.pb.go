@@ -188,6 +188,7 @@ type ControlPlaneClient interface {
 	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
 	//     is quarantined; another rollout is active and supersede is not set, or it has a
 	//     different stable variant; the canary is quarantined and retry is not set.
+	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
 	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
 	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//     configuration.
@@ -270,6 +271,7 @@ type ControlPlaneClient interface {
 	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
 	//     weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
 	//     conflict with the release, or a precondition of StartRollout fails.
+	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
 	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
 	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//     configuration.
@@ -384,7 +386,8 @@ type ControlPlaneClient interface {
 	// Errors:
 	//   - INVALID_ARGUMENT: the service name or reason is invalid.
 	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: it has endpoints or an active rollout or deployment.
+	//   - FAILED_PRECONDITION: it has endpoints, an active rollout or deployment, or a
+	//     residency or sharing rule.
 	//   - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
 	//     ingress or sharing rules.
 	//
@@ -859,6 +862,7 @@ type ControlPlaneServer interface {
 	//   - FAILED_PRECONDITION: stable has no endpoint, does not have 100% of the weights or
 	//     is quarantined; another rollout is active and supersede is not set, or it has a
 	//     different stable variant; the canary is quarantined and retry is not set.
+	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
 	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
 	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//     configuration.
@@ -941,6 +945,7 @@ type ControlPlaneServer interface {
 	//     RECREATE and BLUE_GREEN: a rollout is active, or several variants serve without
 	//     weights. BLUE_GREEN: the variant already has all traffic. CANARY: the variants
 	//     conflict with the release, or a precondition of StartRollout fails.
+	//   - PERMISSION_DENIED: a deployer may not use one of the service's stored checks.
 	//   - RESOURCE_EXHAUSTED: the snapshot would exceed 4 MiB.
 	//   - UNAVAILABLE: reason `plugin`: the plugin has not started and cannot validate the
 	//     configuration.
@@ -1055,7 +1060,8 @@ type ControlPlaneServer interface {
 	// Errors:
 	//   - INVALID_ARGUMENT: the service name or reason is invalid.
 	//   - NOT_FOUND: the service does not exist.
-	//   - FAILED_PRECONDITION: it has endpoints or an active rollout or deployment.
+	//   - FAILED_PRECONDITION: it has endpoints, an active rollout or deployment, or a
+	//     residency or sharing rule.
 	//   - PERMISSION_DENIED: the caller is a deployer, and the service has residency,
 	//     ingress or sharing rules.
 	//

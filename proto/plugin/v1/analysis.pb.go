@@ -258,7 +258,7 @@ type Rehearsal struct {
 	// Every HTTP status that the rollout's settings of these names match.
 	SuccessStatuses []uint32         `protobuf:"varint,5,rep,packed,name=success_statuses,json=successStatuses,proto3" json:"success_statuses,omitempty"`
 	FailureStatuses []uint32         `protobuf:"varint,6,rep,packed,name=failure_statuses,json=failureStatuses,proto3" json:"failure_statuses,omitempty"`
-	Explore         string           `protobuf:"bytes,7,opt,name=explore,proto3" json:"explore,omitempty"`                                 // "links", "browser", "none" or empty
+	Explore         string           `protobuf:"bytes,7,opt,name=explore,proto3" json:"explore,omitempty"`                                 // "sitemap", "links", "browser", "none" or empty
 	Login           *v1.ExploreLogin `protobuf:"bytes,8,opt,name=login,proto3" json:"login,omitempty"`                                     // absent unless the rollout has a test account
 	LoginPaths      []string         `protobuf:"bytes,9,rep,name=login_paths,json=loginPaths,proto3" json:"login_paths,omitempty"`         // with login: rehearse_paths, which are also opened while logged in
 	ExplorePages    uint32           `protobuf:"varint,10,opt,name=explore_pages,json=explorePages,proto3" json:"explore_pages,omitempty"` // how many pages links and sitemaps may add; 0 = 40
