@@ -9,6 +9,7 @@ import (
 	"github.com/dodona-project/dodona/internal/inputlint"
 	"github.com/dodona-project/dodona/internal/querylint"
 	"github.com/dodona-project/dodona/internal/safepath"
+	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 	"github.com/dodona-project/dodona/sdk/shared/flagrule"
 )
 
