@@ -38,7 +38,7 @@ func TestLikelihoodRatioHasMeanOne(t *testing.T) {
 		return f
 	}
 	for _, c := range []struct{ canary, stable, affected int64 }{{4, 4, 4}, {15, 212, 14}, {50, 3, 40}, {1, 1, 2}, {9, 9, 0}} {
-		for _, odds := range oddsRatios {
+		for _, odds := range oddsRatios(classify.Failure) {
 			var mean float64
 			for k := max(0, c.affected-c.stable); k <= min(c.affected, c.canary); k++ {
 				chance := choose(c.canary, k) * choose(c.stable, c.affected-k) / choose(c.canary+c.stable, c.affected)

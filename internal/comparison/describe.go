@@ -11,6 +11,9 @@ import (
 	donav1 "github.com/dodona-project/dodona/proto/dona/v1"
 )
 
+// A route explains a finding if it has this share of the excess.
+const explainedShare = 0.7
+
 // excess estimates how many of the canary's requests had a symptom because of the canary.
 func excess(t *donav1.ComparedTraffic, s classify.Symptom) float64 {
 	stableRate := float64(find(t.GetStable(), s).GetRequests()) / float64(max(t.GetStable().GetRequests(), 1))
@@ -37,7 +40,7 @@ func (f finding) locate(c *donav1.Comparison) *donav1.ComparedTraffic {
 		return located
 	}
 	route := worstRoute(c, s)
-	if located.GetRoute() == "" && excess(route, s) > 0.7*max(excess(all, s), excess(located, s), 1) {
+	if located.GetRoute() == "" && excess(route, s) > explainedShare*max(excess(all, s), excess(located, s), 1) {
 		located = route
 	}
 	if located.GetRoute() == "" && f.concern == Proven {

@@ -12,8 +12,14 @@ import (
 // users do. The evidence against that is a likelihood ratio: how much more probable the
 // observed split is if the canary multiplies a client's odds of being affected.
 
-// oddsRatios are the alternatives over which the likelihood is averaged.
-var oddsRatios = [...]float64{1.5, 3, 10, 50, 1000}
+// oddsRatios returns the alternatives over which the likelihood is averaged. For failures, a small ratio
+// matters too, because xDS clients count a service's usual NOT_FOUND among them.
+func oddsRatios(s classify.Symptom) []float64 {
+	if s == classify.Failure {
+		return []float64{1.5, 3, 10, 50, 1000}
+	}
+	return []float64{3, 10, 50, 1000}
+}
 
 // maxAffected limits the work for one table. Larger ones are scaled down.
 const maxAffected = 2000
@@ -43,16 +49,16 @@ func logAdd(a, b float64) float64 {
 }
 
 // logEvidence combines the tables of several periods.
-func logEvidence(periods []*donav1.ComparedPeriod, tableOf func(*donav1.ComparedPeriod) table) float64 {
-	sum := math.Inf(-1)
-	for _, odds := range oddsRatios {
+func logEvidence(periods []*donav1.ComparedPeriod, s classify.Symptom, tableOf func(*donav1.ComparedPeriod) table) float64 {
+	sum, ratios := math.Inf(-1), oddsRatios(s)
+	for _, odds := range ratios {
 		var product float64
 		for _, p := range periods {
 			product += tableOf(p).logLikelihoodRatio(odds)
 		}
 		sum = logAdd(sum, product)
 	}
-	return sum - math.Log(float64(len(oddsRatios)))
+	return sum - math.Log(float64(len(ratios)))
 }
 
 // clientEvidence is the logarithm of the evidence that a symptom affects more of the canary's
@@ -60,7 +66,7 @@ func logEvidence(periods []*donav1.ComparedPeriod, tableOf func(*donav1.Compared
 func clientEvidence(periods []*donav1.ComparedPeriod, s classify.Symptom) float64 {
 	sum := math.Inf(-1)
 	for level := range levels {
-		sum = logAdd(sum, logEvidence(periods, func(p *donav1.ComparedPeriod) (t table) {
+		sum = logAdd(sum, logEvidence(periods, s, func(p *donav1.ComparedPeriod) (t table) {
 			t.canaryAffected, t.canary = newlyAffected(p.GetCanary(), s, level)
 			t.stableAffected, t.stable = newlyAffected(p.GetStable(), s, level)
 			return t
@@ -77,7 +83,7 @@ func newlyAffected(c *donav1.Cohort, s classify.Symptom, level int) (affected, o
 // requestEvidence treats requests as independent, which those of one client are not. It can
 // justify a closer look, but never a rollback.
 func requestEvidence(periods []*donav1.ComparedPeriod, s classify.Symptom) float64 {
-	return logEvidence(periods, func(p *donav1.ComparedPeriod) table {
+	return logEvidence(periods, s, func(p *donav1.ComparedPeriod) table {
 		canary, stable := p.GetCanary(), p.GetStable()
 		return table{float64(find(canary, s).GetRequests()), float64(canary.GetRequests()), float64(find(stable, s).GetRequests()), float64(stable.GetRequests())}
 	})

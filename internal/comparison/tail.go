@@ -97,10 +97,30 @@ func examineTail(c *donav1.Comparison) finding {
 	}
 	f := examine(c, c.GetSlowest(), classify.Slow)
 	f.kind = slowTail
-	if f.canaryRate-f.stableRate < provenTail {
+	if f.canaryRate-f.stableRate < provenTail || followsMedian(c.GetSlowest()) {
 		f.concern = min(f.concern, Possible)
 	}
+	// One slow route is described better by itself, and can be accepted alone.
+	route := worstRoute(c, classify.Slow)
+	if muchSlower(route) && excess(route, classify.Slow) > explainedShare*excess(c.GetSlowest(), classify.Slow) {
+		f.kind, f.traffic = higherRate, route
+	}
 	return f
+}
+
+// followsMedian reports whether a doubled median explains the p99.
+func followsMedian(t *donav1.ComparedTraffic) bool {
+	canary, stable := t.GetCanary(), t.GetStable()
+	factor := float64(canary.GetP50Us()) / float64(max(stable.GetP50Us(), 1))
+	return hasDoubled(t) && float64(canary.GetP99Us()) < tailFactor*factor*float64(stable.GetP99Us())
+}
+
+func hasDoubled(t *donav1.ComparedTraffic) bool {
+	canary, stable := t.GetCanary(), t.GetStable()
+	twice := float64(canary.GetP50Us()) >= doubling*float64(stable.GetP50Us())
+	noticeable := duration(canary.GetP50Us()) >= duration(stable.GetP50Us())+doublingFloor
+	throughout := float64(canary.GetP90Us()) >= p90Growth*float64(stable.GetP90Us())
+	return twice && noticeable && throughout
 }
 
 // tailWithoutControl is withoutControl for the slow tail.
@@ -128,12 +148,7 @@ func doubled(c *donav1.Comparison) finding {
 			timed += min(p.GetCanary().GetRequests(), t.GetStable().GetRequests())
 		}
 	}
-	canary, stable := t.GetCanary(), t.GetStable()
-	twice := float64(canary.GetP50Us()) >= doubling*float64(stable.GetP50Us())
-	noticeable := duration(canary.GetP50Us()) >= duration(stable.GetP50Us())+doublingFloor
-	throughout := float64(canary.GetP90Us()) >= p90Growth*float64(stable.GetP90Us())
-	slower := twice && noticeable && throughout
-	if !slower || timed < minDoubled || classify.Covers(c.GetAccepted(), classify.Slow.String()) {
+	if !hasDoubled(t) || timed < minDoubled || classify.Covers(c.GetAccepted(), classify.Slow.String()) {
 		return finding{}
 	}
 	return finding{kind: doubledMedian, traffic: t, symptom: classify.Slow, concern: Likely}

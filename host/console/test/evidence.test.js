@@ -41,7 +41,11 @@ step("shows the evidence of the failed check first, as text", async () => {
   await sees("10 bytes of binary data", dialog());
   await until(async () => {
     const titles = await dialog().getByRole("heading", { level: 3 }).allTextContents();
-    assert.deepEqual(titles, ["Evidence: admin", "Evidence: look", "Evidence: checks", "Evidence: works"]);
+    const checks = ["admin", "look", "checks", "works", "comparison"];
+    assert.deepEqual(
+      titles,
+      checks.map((name) => `Evidence: ${name}`),
+    );
     return true;
   });
   const text = await page.getByLabel("Evidence: admin").inputValue();

@@ -58,7 +58,7 @@ func TestFlagChangesAndRolloutStepsAreAnnounced(t *testing.T) {
 	s.startMTLSHost("web")
 	s.registerIdleVariants()
 
-	s.Write("web.yaml", "{service: web, segments: {staff: {match: [email in private@example.com]}}, flags: {dark: {type: bool, default: true}}}")
+	s.Write("web.yaml", "{service: web, segments: {staff: {match: [email in private@example.com]}}, flags: {dark: {type: bool, percent: 100}}}")
 	s.sh("dona apply -f web.yaml --reason launch; dona apply -f web.yaml") // the second changes nothing
 	s.sh("dona flag set web dark --disabled")
 	s.post("ControlPlane/SetFlag", `{"rule":{"service":"web","flag":"dark"},"delete":true,"reason":"cleanup"}`)

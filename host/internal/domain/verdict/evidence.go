@@ -87,7 +87,7 @@ func (in *Input) awaitFirstRequest(c Check) (Check, bool) {
 	completed := in.Comparison.Requests + in.Counts.Total + t.Step.Stable.GetRequests() + t.EarlierStable.GetRequests()
 	silent := completed == 0 && len(t.CanaryOpen)+len(t.StableOpen) == 0
 	unchecked := silent && in.Rehearsal.Pages == 0 && !in.sendsNothing()
-	return c.with(Missing, noCallers), unchecked && in.requestsLacking() > 0
+	return c.with(Missing, noCallers), unchecked && in.TimeLeft == 0 && in.requestsLacking() > 0
 }
 
 const noCallers = "no caller reports requests: send them through dona proxy or the SDK, or set no_traffic to promote on health alone"
