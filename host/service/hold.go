@@ -86,10 +86,13 @@ func (p *Plane) holdArrival(tx store.Tx, service string, head *statev1.ServiceHe
 		return err
 	}
 	earlier, err := p.earlierVariants(tx, head, variant)
+	// Implicit weights move on if the variant that they name has gone, and another serves in its place.
+	if len(earlier) == 0 && weights.Implicit {
+		earlier = []string{variant}
+	}
 	if err != nil || len(earlier) != 1 {
 		return err
 	}
-	// Implicit weights move on if the variant that they name has gone, and another serves in its place.
 	returned := weights.Implicit && weights.Weights[0].Variant == variant
 	history, err := p.VariantHistory(tx, service)
 	// A controller replaces the old pods regardless, so a hold would only overload the last of them.

@@ -67,7 +67,7 @@ func splitOf(config *donav1.ConfigSnapshot, p *decide.Program) *trafficSplit {
 	if len(serving) == 1 && !analyzing {
 		split.sole = serving[0]
 	}
-	split.several = len(serving) > 1 || analyzing || split.standby
+	split.several = len(serving) > 1 || analyzing // a standby may stay forever, and gets no new visitor
 	return &split
 }
 

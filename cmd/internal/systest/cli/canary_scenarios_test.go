@@ -181,7 +181,11 @@ func (sc scenario) run(t *trial, path func(*trial) caller) {
 	t.distinctMethods = sc.rollback != ""
 	call := path(t)
 	// The scenarios are about the threshold gate, unless their flags name another.
-	t.sh("dona rollout start %s --canary v2 --stable v1 --gate threshold --steps %s --step 3s %s", t.service, cmp.Or(sc.steps, "50,100"), sc.flags)
+	flags := sc.flags
+	if !strings.Contains(flags, "--gate") {
+		flags += " --gate threshold"
+	}
+	t.sh("dona rollout start %s --canary v2 --stable v1 --steps %s --step 3s %s", t.service, cmp.Or(sc.steps, "50,100"), flags)
 	t.await("the first step", func(st *donav1.StatusReply) bool { return st.GetRollout().GetStepPercent() > 0 })
 	defer t.generate(sc, call)()
 	if sc.during != nil {

@@ -52,5 +52,5 @@ func TestFailedScriptShowsItsOutputOnAnHTTPSSite(t *testing.T) {
 	watch.WaitForOutput(`add "|| exit 2"`)
 	watch.WaitForOutput("  | 50000")
 
-	s.mustPrint(0, `removes the check "smoke"`, "dona apply -f unchecked.yaml")
+	s.mustPrint(0, "kept without --prune: rollout.analysis", "dona apply -f unchecked.yaml")
 }

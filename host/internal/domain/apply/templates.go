@@ -60,7 +60,8 @@ func (a *Applier) Trials(ctx context.Context, caller Caller, files []*donav1.Ser
 			return nil, err
 		}
 		req := rollout.Manual(p.template(stored))
-		if req.Service = d.service; !p.onlyObserved() {
+		req.Service = d.service
+		if !p.onlyObserved() {
 			req.CanaryVariant = d.variant
 		}
 		trial, probe := Trial{Rollout: req}, stored.probe

@@ -44,7 +44,7 @@ func LoadTraffic(tx store.ReadTx, service string, r *statev1.Rollout, counts *st
 	usual := cmp.Or(r.GetUsual(), stableWindow.GetEarlier())
 	t.CanaryRecent = verdict.FailuresAfter(canaryWindow, wall.Unix()-WindowSeconds, usual)
 	t.StableRecent = verdict.FailuresAfter(stableWindow, wall.Unix()-WindowSeconds, usual)
-	t.Second, t.CanarySeconds = wall.Unix(), canaryWindow.Buckets
+	t.Second, t.CanarySeconds, t.StableSeconds = wall.Unix(), canaryWindow.Buckets, stableWindow.Buckets
 	t.CanaryCalls, t.StableCalls = canaryWindow.Observations, stableWindow.Observations
 	t.WorkingRoutes = slices.Concat(canaryWindow.WorkingRoutes, stableWindow.WorkingRoutes)
 

@@ -15,7 +15,8 @@ import (
 
 // barAfterPromotion bars the earlier variants if an operator has forced a promotion, or it has a migration.
 func (m *Manager) barAfterPromotion(tx store.Tx, r *statev1.Rollout, forced bool) error {
-	switch service := r.GetSpec().GetService(); {
+	service := r.GetSpec().GetService()
+	switch {
 	case slices.Contains(r.GetAccepted(), comparison.Migration):
 		return m.BarReplaced(tx, service, bakes.AfterMigration)
 	case forced:

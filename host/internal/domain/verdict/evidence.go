@@ -161,7 +161,8 @@ func (in *Input) investigates() bool {
 func (in *Input) waitsForEvidence() bool {
 	p := in.Plan
 	requested := p.Spec.GetEvidenceWaitSeconds() > 0 && !in.Fleet.InheritedWait
-	return p.DefaultPace() || p.hasControl() && (requested || !p.hurries())
+	patient := requested || !p.hurries()
+	return p.DefaultPace() || patient && p.hasControl()
 }
 
 // hurries reports whether the user has chosen shorter steps than the default ones. Their author wants

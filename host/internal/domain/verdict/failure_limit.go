@@ -62,19 +62,20 @@ func (in *Input) overLimit() (r tally.Rates, exceeded bool) {
 	}
 	t := in.Traffic
 	canary := in.recentFailures(p)
-	r = tally.Rates{Canary: canary.sum(), Stable: tally.Failures(t.Last60.Stable)}
-	if in.starvesStable() || r.Stable.Total < r.Canary.Total {
-		r.Stable = tally.Failures(tally.Sum(t.Step.Stable, t.EarlierStable))
+	stable := failuresSince(t.StableSeconds, t.Second-limitSeconds)
+	r = tally.Rates{Canary: canary.sum(), Stable: stable.sum()}
+	if r.Stable.Total < minBaseline || in.starvesStable() {
+		r.Stable = r.Stable.Plus(tally.Failures(t.EarlierStable))
 	}
-	usual := max(r.Stable.Value(), minStableRate)
-	aboveStable := r.Stable.Value() <= comparison.FailureLimit || r.Worse(comparison.FailureLimit, 0)
+	usual := max(r.Stable.Value(), stable.rateDuring(canary), minStableRate)
+	aboveStable := usual <= comparison.FailureLimit || r.Canary.Value() > usual+comparison.FailureLimit
 	unexplained := aboveStable && r.Canary.Surprise(usual) >= limitSurprise
 	return r, r.Canary.Value() > comparison.FailureLimit && unexplained && !canary.isEndedBurst(t.Second)
 }
 
 // recentFailures returns the canary's latest calls. It uses the samples if some failures must be left out:
 // those that are accepted, and those of the clients that stable fails too.
-func (in *Input) recentFailures(p probe) (calls timeline) {
+func (in *Input) recentFailures(p probe) timeline {
 	t := in.Traffic
 	since := max(t.Second-limitSeconds, in.firstStepSecond(), t.WarmupEnd+1)
 	sampled := t.CanaryCalls.since(since)
@@ -85,12 +86,32 @@ func (in *Input) recentFailures(p probe) (calls timeline) {
 	if acceptsSome || p.rate(own).Bad < p.rate(sampled).Bad {
 		return p.sampledCalls(own)
 	}
-	for _, b := range slices.Backward(t.CanarySeconds) {
-		if b.GetSecond() >= since {
+	return failuresSince(t.CanarySeconds, since)
+}
+
+func failuresSince(buckets []*statev1.Bucket, second int64) (calls timeline) {
+	for _, b := range slices.Backward(buckets) {
+		if b.GetSecond() >= second {
 			calls = append(calls, timedCalls{b.GetSecond(), tally.Failures(b.GetCalls())})
 		}
 	}
 	return calls
+}
+
+// rateDuring is the failure rate around the times of another variant's calls. The plain rate understates a
+// shared outage, if that variant had more of the traffic during it than afterwards.
+func (t timeline) rateDuring(other timeline) float64 {
+	var expected float64
+	for _, theirs := range other {
+		var nearby tally.Rate
+		for _, own := range t {
+			if max(own.second-theirs.second, theirs.second-own.second) <= comparison.BurstSeconds/2 {
+				nearby = nearby.Plus(own.Rate)
+			}
+		}
+		expected += nearby.Value() * float64(theirs.Total)
+	}
+	return expected / float64(max(other.sum().Total, 1))
 }
 
 // of returns the calls of one client.

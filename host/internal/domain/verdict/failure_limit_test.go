@@ -21,6 +21,7 @@ func failingEachSecond(failed func(ago int64) uint64, onStable uint64) func(*Inp
 	return func(in *Input) {
 		in.serve(calls(0, 600), calls(onStable, 1000))
 		in.FirstStepStarted, in.Traffic.Second = now.Add(-time.Hour), now.Unix()
+		in.Traffic.StableSeconds = []*statev1.Bucket{{Second: now.Unix(), Calls: calls(onStable, 1000)}}
 		for ago := int64(59); ago >= 0; ago-- {
 			in.Traffic.CanarySeconds = append(in.Traffic.CanarySeconds, &statev1.Bucket{Second: now.Unix() - ago, Calls: calls(failed(ago), 10)})
 		}

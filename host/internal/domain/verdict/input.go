@@ -69,15 +69,15 @@ type Traffic struct {
 	// Calls that ended in the last 3, 10 and 60 seconds of the step.
 	Last3, Last10, Last60 Sample
 
-	EarlierStable              *statev1.Histogram // of the earlier steps
-	CanaryOpen, StableOpen     OpenCalls
-	CanaryRecent, StableRecent Outcomes                // of the last minute, in any step
-	CanarySeconds              []*statev1.Bucket       // its window, oldest first
-	Callers                    []*statev1.CallerCounts // of the canary
-	Endpoints                  []*statev1.CallerCounts // of the canary, in all steps
-	Routes                     []*statev1.RouteCounts
-	WarmupLeft                 time.Duration // 0 before and after the warm-up
-	WarmupEnd                  int64         // in Unix time; 0 without one
+	EarlierStable                *statev1.Histogram // of the earlier steps
+	CanaryOpen, StableOpen       OpenCalls
+	CanaryRecent, StableRecent   Outcomes                // of the last minute, in any step
+	CanarySeconds, StableSeconds []*statev1.Bucket       // their windows, oldest first
+	Callers                      []*statev1.CallerCounts // of the canary
+	Endpoints                    []*statev1.CallerCounts // of the canary, in all steps
+	Routes                       []*statev1.RouteCounts
+	WarmupLeft                   time.Duration // 0 before and after the warm-up
+	WarmupEnd                    int64         // in Unix time; 0 without one
 
 	CanaryCalls, StableCalls Observations
 	WorkingRoutes            []uint32 // hashes of the routes that have had a normal response

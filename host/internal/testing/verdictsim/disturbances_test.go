@@ -24,7 +24,7 @@ func TestSavesThatHangAreRolledBack(t *testing.T) {
 				x.latency = time.Hour
 			}
 		})
-		s.expectReturn(15*time.Minute, canary, `POST /api/posts/\* failed \(abandoned\)`)
+		s.expectReturn(15*time.Minute, canary, `POST /api/posts/\* failed \(the caller gave up waiting\)`)
 	})
 }
 
@@ -40,7 +40,7 @@ func TestEndedOutageDoesNotDelayATest(t *testing.T) {
 	})
 }
 
-func TestOneFailingUserBarelyDelaysABake(t *testing.T) {
+func TestOneFailingUserIsAProofBeforeABake(t *testing.T) {
 	for seed := range uint64(4) {
 		site := team(6, 6, breaks("/report", 500, new(atomic.Int64)))
 		others := site.rewrite
@@ -52,6 +52,6 @@ func TestOneFailingUserBarelyDelaysABake(t *testing.T) {
 		}
 		c := smallSite(site, seed)
 		c.settings, c.rate, c.before = withBake, 1.5, time.Minute
-		c.run(t, func(_ *testing.T, s *simulation) { s.expect(5*time.Minute, promoted, "not proven: GET ") })
+		c.run(t, func(_ *testing.T, s *simulation) { s.expect(5*time.Minute, rolledBack, "users affected: 1") })
 	}
 }

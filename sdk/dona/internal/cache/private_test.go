@@ -48,7 +48,8 @@ func TestPrivateCacheFollowsItsClusterAndCaller(t *testing.T) {
 		running.Dir()
 		expect("web", bundle, true)
 	}
-	if bundle = "x"; running.Dir() != nil {
+	bundle = "x"
+	if running.Dir() != nil {
 		t.Error("the cache is still used with another cluster's identity")
 	}
 }

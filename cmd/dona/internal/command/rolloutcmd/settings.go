@@ -33,7 +33,8 @@ func (f *settingFlags) add(fl *pflag.FlagSet) {
 		s.Usage = usageWithLimit(s)
 		f.values[s.Flag] = defineFlag(fl, s)
 		// The help shows the host's default, unless it depends on other settings.
-		if flag := fl.Lookup(s.Flag); s.Default != "" && !strings.Contains(s.Usage, " (default") {
+		if s.Default != "" && !strings.Contains(s.Usage, " (default") {
+			flag := fl.Lookup(s.Flag)
 			if err := flag.Value.Set(s.Default); err != nil {
 				panic(err)
 			}
@@ -119,7 +120,8 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 				return nil, err
 			}
 		case s.Key == "gate":
-			if r.Gate = text; !slices.Contains(s.Choices, text) {
+			r.Gate = text
+			if !slices.Contains(s.Choices, text) {
 				err = fmt.Errorf("must be %s, got %s", strings.Join(s.Choices, " or "), limits.Quote(text))
 			}
 		case s.Key == "explore":

@@ -70,7 +70,8 @@ func realServer(t *testing.T, program string, flags ...string) (_ *cluster, _ *p
 func (c *cluster) registerCanary(address string) {
 	c.register("web", "v1", address)
 	c.register("web", "v2", address)
-	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "100", "--step", "1h", "--min-requests", "1000000")
+	c.dona("rollout", "start", "web", "--stable", "v1", "--canary", "v2", "--steps", "100", "--step", "1h",
+		"--gate", "threshold", "--min-requests", "1000000") // the compare gate could repeat the step
 	systest.Until(c.t, "the step", func() bool { return c.rollout().GetState() == donav1.RolloutStatus_STATE_PROGRESSING })
 }
 
