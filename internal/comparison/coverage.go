@@ -91,7 +91,8 @@ func describeRoutes(c *donav1.Comparison, limit int) string {
 	var names []string
 	for _, route := range c.GetRoutes() {
 		failed := slices.ContainsFunc(c.GetFailedRoutes(), func(f *donav1.FailedRoute) bool { return f.GetRoute() == route.GetRoute() })
-		if len(controlled(route)) > 0 && !failed {
+		bothServed := min(route.GetCanary().GetRequests(), route.GetStable().GetRequests()) > 0 // not just assigned
+		if len(controlled(route)) > 0 && bothServed && !failed {
 			names = append(names, route.GetRoute())
 		}
 	}

@@ -210,3 +210,13 @@ func TestPromotionNamesTheComparedRoutes(t *testing.T) {
 		}
 	}
 }
+
+func TestARouteThatOnlyStableServedIsNotListedAsCompared(t *testing.T) {
+	r := NewRecorder(nil)
+	for client := uint32(1); client <= 40; client++ {
+		script := call(client, "GET /old.js", classify.None)
+		script.Pinned = script.Canary // its page is from stable
+		r.Add([]Call{call(client, "GET /", classify.None), script}, start)
+	}
+	expectDetail(t, r, donav1.Verdict_VERDICT_PASS, "routes compared: GET /$")
+}

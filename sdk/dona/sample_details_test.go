@@ -233,7 +233,8 @@ func TestPageWithoutSticky(t *testing.T) {
 				want    bool
 			}{
 				{"/", []string{asPage}, !sticky},
-				{"/", []string{"Accept: text/html,*/*"}, !sticky},
+				{"/", []string{"Accept: text/html,*/*", "User-Agent: Mozilla/5.0"}, !sticky},
+				{"/", []string{"Accept: text/html,*/*", "User-Agent: Java/21"}, false},
 				{"/", []string{asPage, "User: a"}, false},
 				{"/", []string{"Accept: */*"}, false},
 				{"/v1-v2.txt", []string{asPage}, false},
