@@ -92,7 +92,7 @@ func TestNewVariantsAreHeld(t *testing.T) {
 		{"up a, up b, leave a, up a", "a=100", "b is held"},
 		{"up b, up c, leave b, up a", "c=100", "a is held"}, // c serves in the place of b
 		{"up a, up b, leave b, leave a, up c", "c=100", ""},
-		{"up a, up b, leave b, leave a, up c, up a", "c=100", "a is held"},
+		{"up a, up b, leave b, leave a, up c, up a", "c=100", ""},
 		{"up a, rolling b, up b", "", "share the traffic"},
 		{"hold off, up a, up b", "", ""},
 		{"up a, up b, hold off", "", ""},

@@ -102,8 +102,6 @@ proxy:
   # The addresses or CIDR ranges of your ingress controller, whose X-Forwarded-* headers are
   # believed. Without them, all visitors behind one ingress pod have the same address.
   trustedProxies: []
-  # Recommended, because nginx does not compress the response to a request with a Via header:
-  #   args: [--compress]
   # To keep its calls inside a boundary, add its region to args, such as --region=eu-west.
   # docs/guides/residency.md shows how to take the region from the node's label.
   # The service name in its identity, for sharing rules.

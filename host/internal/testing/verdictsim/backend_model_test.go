@@ -13,7 +13,7 @@ import (
 const (
 	// backendHistory is how long stable has traffic before the rollout, which starts between two ticks.
 	backendHistory = 30*time.Second + time.Second/4
-	// proxyTimeout is the default of dona proxy --upstream-timeout.
+	// proxyTimeout is the --upstream-timeout of dona proxy. It is the same for every build.
 	proxyTimeout  = 15 * time.Second
 	hangTime      = time.Hour
 	largeCustomer = 0

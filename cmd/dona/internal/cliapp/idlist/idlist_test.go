@@ -17,7 +17,7 @@ import (
 )
 
 func parseStdin(content string) ([]string, error) {
-	conditions, err := Parse(&cliapp.App{Stdin: strings.NewReader(content), Stderr: io.Discard}, "@unit in_file -", flagrule.ParseConditions)
+	conditions, _, err := Parse(&cliapp.App{Stdin: strings.NewReader(content), Stderr: io.Discard}, "@unit in_file -", flagrule.ParseConditions)
 	if err != nil {
 		return nil, err
 	}

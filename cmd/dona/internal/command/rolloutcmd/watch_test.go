@@ -63,7 +63,7 @@ func TestWatchVariant(t *testing.T) {
 		"superseded":     {"--json", []string{"state: STATE_RETIRED outcome: OUTCOME_SUPERSEDED"}, 7, `"code":"SUPERSEDED"`, 2},
 		"approval":       {"--json --exit-on-approval", []string{approval}, 8, `"code":"APPROVAL_REQUIRED"`, 2},
 		"approved":       {"", []string{approval, promoted}, 0, "dona rollout approve web", 2},
-		"manual service": {"", []string{"state: STATE_HELD", promoted}, 0, "automatic rollouts", 2},
+		"manual service": {"", []string{"state: STATE_HELD", promoted}, 0, "web v2 HELD", 2},
 		"no result":      {"--json --max-wait 50ms", nil, 10, `"code":"WAIT_EXPIRED"`, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
