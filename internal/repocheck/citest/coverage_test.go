@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -43,6 +44,8 @@ var otherTests = []struct{ dirs, tag, target string }{
 	{".ci/tools/conditions", "", "lint"},
 }
 
+var testFunction = regexp.MustCompile(`(?m)^func (Test|Fuzz|Example|Benchmark)`)
+
 // A test in a new module, or behind a new build tag, would otherwise never run.
 func TestEveryTestFileBelongsToTheFixedRunOrASuite(t *testing.T) {
 	if _, err := os.Stat(root + "/.git"); err != nil {
@@ -60,8 +63,9 @@ func TestEveryTestFileBelongsToTheFixedRunOrASuite(t *testing.T) {
 	}
 	files := output(t, root, "git", "ls-files", "--cached", "--others", "--exclude-standard", "*_test.go", ":!*/testdata/*")
 	for file := range strings.FieldsSeq(files) {
-		if _, err := os.Stat(filepath.Join(root, file)); err != nil {
-			continue // deleted, but not committed yet
+		source, err := os.ReadFile(filepath.Join(root, file))
+		if err != nil || !testFunction.Match(source) {
+			continue // deleted but not committed yet, or only helpers
 		}
 		dir := path.Dir(file)
 		runs := inSuite[file] && builds(t, file, "faults")
