@@ -265,7 +265,9 @@ func (l *Ledger) compareDelivery(t *testing.T, tx store.ReadTx, members func(str
 		audited := l.Deployments[id]
 		if state == "RUNNING" && audited != nil && audited.State == "WAITING" {
 			state = "WAITING" // the start of its rollout records that it is running
-			if r := l.Rollouts[d.RolloutId]; r == nil || r.Ends > 0 {
+			// A switch is one promotion, after which the deployment waits for its first requests.
+			switched := d.Spec.GetStrategy() != donav1.StartDeploymentRequest_STRATEGY_CANARY
+			if r := l.Rollouts[d.RolloutId]; r == nil || (r.Ends > 0) != switched {
 				t.Errorf("deployment %s follows the rollout %s, the audit log has %+v", id, d.RolloutId, r)
 			}
 		}
