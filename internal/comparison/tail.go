@@ -92,7 +92,7 @@ func forgetFullShare(t *statev1.TrafficState) {
 
 // examineTail tests whether more of the canary's responses are far slower than stable's p99.
 func examineTail(c *donav1.Comparison) finding {
-	if c.GetSlowest() == nil {
+	if c.GetSlowest() == nil || c.GetCold() { // most cold starts have a tail, which would delay the first step
 		return finding{}
 	}
 	f := examine(c, c.GetSlowest(), classify.Slow)
