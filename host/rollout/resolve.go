@@ -36,7 +36,8 @@ func (c *Controller) Resolve(ctx context.Context, service string, req *donav1.St
 	if err := checkOverrides(req); err != nil {
 		return Resolution{}, err
 	}
-	if c.variants.Records == nil || limits.Service(service) != nil { // Start rejects the name
+	validName := limits.Service(service) == nil // Start rejects any other
+	if c.variants.Records == nil || !validName {
 		return resolve(nil, req), nil
 	}
 	var template *donav1.StartRolloutRequest

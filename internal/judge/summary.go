@@ -117,6 +117,10 @@ func (r *Record) Summarize(c *donav1.Comparison, canary, stable string, now time
 		if f.Level < Suspected && !onlyFailed || f.Redundant {
 			continue
 		}
+		sharedAndOver := f.endedOnOld && f.Recovered && f.overall.OldFailed >= f.overall.Failed
+		if sharedAndOver && f.Level < Proven {
+			continue
+		}
 		c.SuspectedRoutes = append(c.SuspectedRoutes, f.suspectedRoute(canary, stable, now))
 	}
 	for _, l := range r.logs {

@@ -114,29 +114,30 @@ func (f *settingFlags) parse(a *cliapp.App, queries *queryFlags) (r *donav1.Star
 			continue
 		}
 		limits.Override(r, s.Field)
-		switch text := f.set.Lookup(s.Flag).Value.String(); {
-		case s.Key == "steps":
+		text := f.set.Lookup(s.Flag).Value.String()
+		switch s.Key {
+		case "steps":
 			if r.Schedule, err = parseSteps(text); err != nil {
 				return nil, err
 			}
-		case s.Key == "gate":
+		case "gate":
 			r.Gate = text
 			if !slices.Contains(s.Choices, text) {
 				err = fmt.Errorf("must be %s, got %s", strings.Join(s.Choices, " or "), limits.Quote(text))
 			}
-		case s.Key == "explore":
+		case "explore":
 			r.Explore, err = text, explore.CheckMode(text)
-		case s.Key == "max_error":
+		case "max_error":
 			var points uint32
 			points, err = cliapp.ParseBasisPoints(text)
 			r.MaxErrorPercent, r.MaxErrorFraction = points/100, points%100
-		case s.Key == "min_capacity":
+		case "min_capacity":
 			var points uint32
 			if points, err = cliapp.ParseBasisPoints(text); err != nil || points%100 != 0 {
 				err = fmt.Errorf("must be a whole percentage between 0 and 100, got %s", limits.Quote(text))
 			}
 			r.MinCapacityPercent = new(points / 100)
-		case s.Key == "routes":
+		case "routes":
 			for _, text := range *f.values[s.Flag].(*[]string) {
 				route, invalid := limits.ParseRoute(text)
 				r.Routes, err = append(r.Routes, route), cmp.Or(err, invalid)
